@@ -38,9 +38,8 @@ func fieldSize(n int) int { return 1 + protowire.SizeBytes(n) }
 func checkStreamsSize(appends []StreamAppend) error {
 	size := streamsSize(appends, func(metadata []byte) int { return len(metadata) })
 	if size > messages.MaxFrame {
-		// We measured the metadata as JSON, but it is sent as protobuf, which can be smaller. To avoid rejecting a
-		// request that fits, take the slower step of adding up just the JSON's strings. No encoding can be smaller than
-		// those.
+		// The request seems too large, but we measured its metadata as JSON, and the protobuf that we send can be
+		// smaller. To avoid rejecting a request that fits, do a slower count of only the JSON's strings.
 		size = streamsSize(appends, jsonTextSize)
 	}
 	return checkRequestSize(size)
@@ -52,8 +51,8 @@ func streamsSize(appends []StreamAppend, metadataSize func([]byte) int) (size in
 	for _, s := range appends {
 		for i := range s.Events {
 			e := &s.Events[i]
-			// The estimate must never be too high. The metadata may contain $schema.name and $schema.format, if it was
-			// copied from a stored event. We never send those keys, as the server adds them, so always subtract them.
+			// Don't count the two $schema keys, which we strip from the metadata before sending. An event copied from
+			// the server may have them. Always subtract them, because the estimate must never be too high.
 			schemaKeys := len("$schema.name") + len(e.Type) + len("$schema.format") + len("Bytes")
 			size += int64(fixed + len(s.Stream) + len(e.Type) + len(e.Data) + max(0, metadataSize(e.Metadata)-schemaKeys))
 		}

@@ -10,21 +10,21 @@ import (
 	"github.com/goeventstore/eventstore/internal/base/pause"
 )
 
-// A read of $all normally fails if its position is in the middle of a record. We cannot recognize that from the error,
-// which on most servers resembles a temporary failure and varies by version. So we consider a position invalid only
-// after several reads there have failed while the server is otherwise working.
+// These constants decide when we declare a position in $all invalid, meaning that no record starts there. One failed
+// read is no proof, because most servers report it like a temporary failure, in words that vary by version. So we
+// require several failed reads while the server is otherwise working.
 const (
 	maxRejections  = 5                      // a log position counts as invalid once this many reads at it are rejected
 	rejectionPause = 150 * time.Millisecond // how long to wait before retrying a read that the server rejected
-	// rejectionLifetime is how long we treat a position as invalid after reads there have failed. A long outage makes
-	// reads fail in the same way, so we eventually forget the failures and allow new reads.
+	// rejectionLifetime is how long we remember failed reads at a position. We forget them eventually, because the
+	// cause may have been an outage and not the position.
 	rejectionLifetime = time.Minute
 )
 
-// positionChecks limits how many reads the client sends for an invalid position in $all. Such reads are harmful: after
-// rejecting one, a server before 25.0 can return an event with the wrong stream name, to any client. So goroutines read
-// at a position one at a time and share a count of rejections, and all give up when it reaches maxRejections. The count
-// is dropped when a read succeeds, or after rejectionLifetime.
+// positionChecks keeps the client from reading again and again at an invalid position in $all. On servers before 25.0,
+// each such read can cause any client to receive an event with the wrong stream name. So we count the failed reads at
+// each position, across goroutines, and stop at maxRejections. A successful read clears the count, and so does the
+// passing of rejectionLifetime.
 type positionChecks struct {
 	mu      sync.Mutex
 	entries map[positionKey]*positionCheck
@@ -35,15 +35,15 @@ type positionKey struct {
 	at         Checkpoint
 }
 
-// positionCheck counts rejected reads at one position in $all. One may be bad luck, but many mean an invalid position.
+// positionCheck counts how often reads at one position in $all have failed, to find out whether it is invalid.
 type positionCheck struct {
 	key    positionKey
 	expiry *time.Timer
 
-	// lock is held during a read at this position. Otherwise many goroutines could send a bad read before the first
-	// rejection is counted. It also guards the fields below. Send to acquire it, and receive to release it.
+	// lock lets only one goroutine at a time read at this position. If the position is invalid, each read can harm the
+	// server, so we want as few as possible. It also guards the fields below. Send to lock, receive to unlock.
 	lock       chan struct{}
-	isAccepted bool // is true once a read has succeeded, so that we need no longer count or serialize reads
+	isAccepted bool // a read at this position has succeeded, so the position is valid
 	rejections int
 	rejectedAt time.Time
 	message    string // the server's message in the last rejection
@@ -71,15 +71,15 @@ func (s *positionChecks) remove(p *positionCheck) {
 	}
 }
 
-// readAll reads the first event of $all at or after a checkpoint. If the server repeatedly rejects the position, the
-// error is ErrHistoryChanged, because a position that was once valid becomes invalid only if the log is rewritten.
+// readAll reads the first event of $all at or after a checkpoint. If the server keeps rejecting the position, readAll
+// concludes that the log was rewritten since we got the checkpoint, and returns ErrHistoryChanged.
 func (h historyCheck) readAll(ctx context.Context, at Checkpoint, opts []ReadOption) (Page, error) {
 	for attempt := 1; ; attempt++ {
 		page, rejection, err := h.readWithLock(ctx, at, opts)
 		if rejection == nil {
 			return page, err
 		}
-		// The count in readWithLock restarts on each new connection, so this loop needs a limit of its own.
+		// Limit the attempts here too. readWithLock has a limit, but every reconnect resets its count.
 		if attempt == maxRejections {
 			return page, invalidPositionError(at, rejection.Message)
 		}
@@ -92,8 +92,8 @@ func invalidPositionError(at Checkpoint, message string) error {
 	return fmt.Errorf("%w: no record of %s begins %v; the server says: %s", ErrHistoryChanged, AllStreams, at, message)
 }
 
-// lockPosition returns the record of earlier reads at a position in $all, with its lock held so that no other goroutine
-// reads there meanwhile. The caller must release the lock by receiving from the record's lock channel.
+// lockPosition waits for the exclusive right to read $all at a position. It returns the record of earlier attempts
+// there. To unlock, receive from that record's lock channel.
 func (h historyCheck) lockPosition(ctx context.Context, at Checkpoint) (*positionCheck, error) {
 	current := func() *positionCheck { return h.c.positions.entry(positionKey{h.c.transport.Connection(), at}) }
 	for {
@@ -107,12 +107,12 @@ func (h historyCheck) lockPosition(ctx context.Context, at Checkpoint) (*positio
 		if p.isAccepted || p == current() {
 			return p, nil
 		}
-		<-p.lock // p expired or the client reconnected while we waited, so unlock p and get its replacement
+		<-p.lock // p became outdated while we waited (timeout or reconnect), so unlock it and start over
 	}
 }
 
-// readWithLock tries once to read $all at a checkpoint. Until a read there has succeeded, the position may be invalid.
-// So goroutines read there one at a time, and all give up once the server has rejected maxRejections reads.
+// readWithLock makes one attempt to read $all at a position that may be invalid. Such reads can harm the server, so
+// goroutines take turns until one succeeds. After maxRejections failures, it returns an error without reading.
 func (h historyCheck) readWithLock(
 	ctx context.Context, at Checkpoint, opts []ReadOption,
 ) (page Page, rejection *ServerError, err error) {
@@ -148,8 +148,9 @@ func (h historyCheck) readWithLock(
 	return page, rejection, err
 }
 
-// readPosition reads one event of $all at a checkpoint. The page is empty if the log ends before the checkpoint. If
-// only this read fails while reads elsewhere work, the position is probably invalid, and the second result is set.
+// readPosition reads one event of $all at a checkpoint. If the server refuses, it reads elsewhere too. If that works,
+// the position is probably invalid, and the refusal is returned as rejection. A position past the end yields an empty
+// page.
 func (h historyCheck) readPosition(
 	ctx context.Context, at Checkpoint, opts []ReadOption,
 ) (page Page, rejection *ServerError, err error) {
@@ -166,7 +167,7 @@ func (h historyCheck) readPosition(
 		return Page{}, nil, nil
 	}
 
-	// Old events may be in separate archive storage. If the oldest is unreadable too, the position may not be at fault.
+	// Try the oldest event too. If that fails, the cause may be an outage of the archive that holds old events.
 	if _, err := h.c.ReadPage(ctx, AllStreams, Start, 1, opts...); err != nil {
 		return page, nil, failure
 	}

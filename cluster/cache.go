@@ -12,8 +12,8 @@ type viewCache struct {
 	mu       sync.Mutex
 	views    []view
 	until    time.Time                 // when the cached views expire
-	expected map[*gossipRound]struct{} // holds the slow fetches in progress, whose results others wait for
-	arrived  chan struct{}             // is closed, then set to nil, when the expected map becomes empty
+	expected map[*gossipRound]struct{} // the slow gossip rounds that other goroutines are waiting for
+	arrived  chan struct{}             // closed to wake those goroutines when the last such round ends; nil if none
 }
 
 func (c *viewCache) store(views []view, d time.Duration) {
@@ -35,8 +35,8 @@ func (c *viewCache) current() []view {
 	return nil
 }
 
-// await returns the cached member lists, or nil. If other goroutines are fetching the lists from overloaded nodes, it
-// first waits until they finish or ctx is done, so that the caller need not add requests of its own.
+// await returns the cached member lists, or nil if there are none. If another goroutine is already fetching them from
+// overloaded nodes, it waits for that fetch first, to avoid adding load. It stops waiting when ctx is done.
 func (c *viewCache) await(ctx context.Context) []view {
 	arrived := c.arrival()
 	if arrived != nil {
@@ -48,14 +48,14 @@ func (c *viewCache) await(ctx context.Context) []view {
 	return c.current()
 }
 
-// arrival returns a channel that is closed when all fetches from overloaded nodes end, or nil if none is in progress.
+// arrival returns a channel that closes once no slow gossip request is pending. It returns nil if none is pending now.
 func (c *viewCache) arrival() <-chan struct{} {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.arrived
 }
 
-// expect registers r as a slow fetch of the member list. Callers of await then block until stopExpecting(r) is called.
+// expect makes other goroutines wait for r's member list instead of fetching their own, until stopExpecting is called.
 func (c *viewCache) expect(r *gossipRound) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -67,7 +67,7 @@ func (c *viewCache) expect(r *gossipRound) {
 	c.expected[r] = struct{}{}
 }
 
-// stopExpecting unregisters r as a slow fetch of the member list. If r was the last, it wakes the callers of await.
+// stopExpecting tells other goroutines to stop waiting for r's member list. They wake once no other fetch is awaited.
 func (c *viewCache) stopExpecting(r *gossipRound) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -96,7 +96,7 @@ func (d *gossipDocument) writeGuarantees() guarantees {
 		if err == nil && isAtLeast2310 {
 			newer++
 		} else if m.EndPointIP == "" && !slices.Contains([]string{"Leader", "PreLeader", "Follower"}, m.State) {
-			older++ // servers from 20.6 on would send httpEndPointIp, or use the state names above
+			older++ // the node is older than 20.6, which added httpEndPointIp and these state names
 		}
 	}
 	return guarantees{whole: nodes > 0 && newer == nodes, ordered: nodes > 0 && older == nodes}

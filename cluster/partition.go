@@ -27,8 +27,8 @@ func (g *Gossip) IsCutOff(ctx context.Context, addr string) bool {
 		return !slices.ContainsFunc(views[deciding].members, isFollowing)
 	}
 
-	// No node that knows a leader lists addr as a member. If addr came from an earlier member list, the cluster must
-	// have removed that node. If addr came from elsewhere, the cluster may just know the node by another address.
+	// No trustworthy member list has this node, so it may have been removed from the cluster. Conclude that only if we
+	// got addr from gossip. An address from elsewhere may just be an alias that the cluster does not use.
 	_, isFromGossip := g.connectionHealth(addr)
 	// Ignore a leader whose list has none of the members that we know, because it may lead a different cluster.
 	return isFromGossip && slices.ContainsFunc(views, func(v view) bool { return hasLeader(v) && !g.hasNoKnownMember(v) })

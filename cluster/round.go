@@ -44,11 +44,11 @@ func (g *Gossip) newLongRound() *gossipRound {
 	return g.newRound(max(g.cfg.Timeout, g.cfg.MaxTimeout), new(busyNodes))
 }
 
-// runWithRepeats asks the nodes for their member lists, and records which features the servers have. It runs one round
-// with a long timeout, which asks each node once. While that round waits for a hung node, it would miss a node that
-// comes up after being asked. So we also repeat rounds with a short timeout in parallel.
+// runWithRepeats asks the nodes for their member lists, and records which features the servers have.
 //
-// It returns as soon as a short round succeeds or the long round ends.
+// It asks each node once, with a long timeout. Meanwhile, it keeps asking again with a short timeout. Otherwise,
+// waiting for one hung node would make us miss another that has just come up. It returns when the long attempt ends or
+// a short one succeeds.
 func (g *Gossip) runWithRepeats(ctx context.Context, long *gossipRound, isEnough func(view) bool) ([]view, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	var short sync.WaitGroup
@@ -78,17 +78,18 @@ func (g *Gossip) runWithRepeats(ctx context.Context, long *gossipRound, isEnough
 
 // repeatShortRounds asks the nodes for the member list every Config.Timeout, until it gets one or ctx is done.
 func (g *Gossip) repeatShortRounds(ctx context.Context, isEnough func(view) bool, busy *busyNodes) (views []view) {
-	// Our caller has just sent its own requests. Wait a little longer than Config.Timeout before the first retry, so
-	// that a reply that arrives at the last moment still makes the retry unnecessary.
+	// Start the first retry 10% late. The caller has just sent the same requests, and a reply that takes almost exactly
+	// Config.Timeout should still arrive in time to save us the retry.
 	next := time.Now().Add(g.cfg.Timeout + g.cfg.Timeout/10)
 	for len(views) == 0 && pause.For(ctx, time.Until(next)) == nil {
 		next = time.Now().Add(g.cfg.Timeout)
-		if g.cache.arrival() != nil { // overloaded nodes still owe us replies, so do not send them more requests
+		if g.cache.arrival() != nil { // skip this retry, because overloaded nodes are still working on our requests
 			continue
 		}
 
-		short := g.newRound(g.cfg.Timeout, busy) // is enough, because the caller's long round waits for slow nodes
-		views, _ = short.run(ctx, isEnough)      // the caller reports the error of its long round, so drop this one
+		// Use a short timeout. A slow node can still answer the caller's original request, which has a long one.
+		short := g.newRound(g.cfg.Timeout, busy)
+		views, _ = short.run(ctx, isEnough) // ignore the error, because the caller reports that of its own attempt
 		g.cache.stopExpecting(short)
 	}
 	return views
@@ -106,8 +107,8 @@ type gossipRound struct {
 	asked   map[seed]bool // the nodes that were asked, keyed by Gossip.requestKey
 	named   []string      // addresses from the configuration or DNS, trusted to be in our cluster
 
-	busy         *busyNodes // holds the nodes that have yet to reply; the rounds of one discovery share this set
-	hasAskedBusy bool       // is true once we have asked a node in busy again, which we do only once to limit load
+	busy         *busyNodes // the nodes that are still working on a request; shared with concurrent rounds
+	hasAskedBusy bool       // we have asked one of the busy nodes again, which is allowed once per round
 
 	views               []view
 	failures            []error
@@ -143,7 +144,7 @@ func (r *gossipRound) run(ctx context.Context, isEnough func(view) bool) ([]view
 	}
 
 	start, timeout := time.Now(), r.g.cfg.Timeout
-	var timeUp <-chan time.Time // after a reply that isEnough rejects, this timer limits our wait for a better reply
+	var timeUp <-chan time.Time // once we have an unsatisfactory reply, limits the wait for a better one
 	for next := r.askNext(requests); r.running > 0; next = r.askNext(requests) {
 		select {
 		case <-next:
@@ -206,7 +207,7 @@ func (r *gossipRound) askNext(ctx context.Context) <-chan time.Time {
 		}
 	}
 
-	// We have nothing to send now. Wake up again soon anyway, so that mustPause notices if the replies turn out slow.
+	// There is no node to ask right now. Have the caller come back soon anyway, so that we recheck for overload.
 	return time.After(busyDelay)
 }
 
@@ -220,13 +221,12 @@ func (r *gossipRound) recordReply(a *reply) (isView bool) {
 
 	switch {
 	case a.err != nil:
-		// A DNS lookup can return valid addresses (a.seeds) along with an error about invalid records. One temporary
-		// error makes the caller retry, so count this one as permanent. Whether to retry then depends on the valid
-		// addresses.
+		// Decide whether this error is worth a retry. A DNS lookup that failed only in part is not, because it still
+		// gave us some addresses (a.seeds) to ask.
 		isPermanent := len(a.seeds) > 0 || errors.Is(a.err, ErrRefused)
 		r.hasTemporaryFailure = r.hasTemporaryFailure || !isPermanent
 		r.failures = append(r.failures, a.err)
-	case len(a.members) == 0: // DNS lookups also report here; they have no members, and their addresses are queued above
+	case len(a.members) == 0: // a successful DNS lookup, whose addresses we have queued above
 	case slices.Contains(r.named, a.from.dial) || r.g.isSameCluster(a.from, a.view):
 		r.views = append(r.views, a.view)
 		return true
@@ -234,7 +234,8 @@ func (r *gossipRound) recordReply(a *reply) (isView bool) {
 		r.hasTemporaryFailure = true
 		r.failures = append(r.failures, fmt.Errorf("gossip from %s: this former member may belong to another cluster now, "+
 			"so it is used only if the seeds or DNS name it", a.from.addr))
-		delete(r.asked, r.g.requestKey(a.from)) // allow a second request in case DNS confirms this address later
+		// Forget that we asked this node. If DNS later confirms that it is ours, we want to ask it again.
+		delete(r.asked, r.g.requestKey(a.from))
 	}
 	return false
 }
@@ -243,24 +244,23 @@ func (r *gossipRound) recordReply(a *reply) (isView bool) {
 // ErrNoGossip. It matches ErrRefused only if retrying is pointless.
 func (r *gossipRound) failure(ctx context.Context) error {
 	err := errors.Join(r.failures...)
-	if err == nil && ctx.Err() == nil { // no request failed and none succeeded, so we had no address to ask
+	if err == nil && ctx.Err() == nil { // there are no errors to report, which means that we found no node to ask
 		err = fmt.Errorf("no address was found for %s", r.g.dns)
 	}
 	if ctx.Err() != nil && !errors.Is(err, ctx.Err()) {
 		err = errors.Join(ctx.Err(), err)
 	}
 
-	// Callers give up on an error that matches ErrRefused, and our joined error matches if even one node has a wrong
-	// port or TLS setting. Hide ErrRefused if a retry could still succeed, for example because another node only timed
-	// out.
+	// If a retry could succeed, keep the error from matching ErrRefused, because that makes callers give up. Say one
+	// node has a wrong TLS setting and another merely timed out. The second node is still worth a retry.
 	if r.hasTemporaryFailure || len(r.asked) == 0 || ctx.Err() != nil {
 		err = hideRefused{err}
 	}
 	return fmt.Errorf("%w: %w", ErrNoGossip, err)
 }
 
-// requestKey returns the key by which we remember that we have asked a node, normally just the dialed address. With TLS
-// and no fixed ServerName, it adds the host name, since a certificate may cover only one of an address's names.
+// requestKey returns the key that identifies a node, so that we do not ask it twice. That is normally its address. If
+// TLS verifies the node's host name, the key includes the name, because one name may fail where another succeeds.
 func (g *Gossip) requestKey(s seed) seed {
 	if g.cfg.TLS == nil || g.cfg.TLS.ServerName != "" {
 		return seed{dial: s.dial}
@@ -269,7 +269,7 @@ func (g *Gossip) requestKey(s seed) seed {
 	return seed{dial: s.dial, name: cmp.Or(s.name, host)}
 }
 
-// hideRefused keeps an error from matching ErrRefused, which would make the client give up although a retry may help.
+// hideRefused wraps an error so that errors.Is does not find ErrRefused in it. Clients stop retrying on ErrRefused.
 type hideRefused struct{ error }
 
 func (u hideRefused) Is(target error) bool { return target != ErrRefused && errors.Is(u.error, target) }

@@ -42,10 +42,11 @@ func (r *timedReader) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// recordArrival records that the server is alive. If we have been quiet for a while, it also sends a sign of life.
+// recordArrival records that data has arrived from the server. If we have sent nothing for a while, it also sends a
+// heartbeat, so that the server does not drop the connection.
 func (r *timedReader) recordArrival() {
 	c := r.c
-	now, writes := c.now(), c.writes.Load() // c.writes counts socket writes as they start, so it never lags behind a reply
+	now, writes := c.now(), c.writes.Load()
 	c.lastRead.Store(int64(now))
 
 	switch {
@@ -53,14 +54,14 @@ func (r *timedReader) recordArrival() {
 		r.writes = writes
 		r.quietSince = now
 	case now-r.quietSince >= earlyReplyInterval:
-		// The server hangs up unless it hears from us soon after it sends a heartbeat request. On a slow network, that
-		// request may be stuck behind the data that we are reading. So we send a heartbeat reply without being asked.
+		// Send a heartbeat reply without waiting for the server's request. On a slow network, that request can be stuck
+		// behind the data that we are downloading, and the server hangs up if our reply is late.
 		c.mu.Lock()
 		defer c.mu.Unlock()
-		// We send a reply, not a request, because the server's answer to a request would add to the incoming data.
+		// Send it as a reply, which needs no answer. A request would make the server send us even more data.
 		c.out.appendPriority(messages.HeartbeatResponse, c.table.id(c.NextTicket()))
-		// Count the socket write for this heartbeat in advance. Otherwise the next call would mistake it for new
-		// traffic and restart the quiet period, which would delay our next heartbeat.
+		// Mark the heartbeat's own socket write as already seen. Otherwise we would later mistake it for other traffic,
+		// and postpone the next heartbeat.
 		r.writes = writes + 1
 		r.quietSince = now
 	}

@@ -45,8 +45,9 @@ func (c *Conn) clockLoop() {
 			continue
 		}
 
-		// While the read loop is busy, a heartbeat reply may sit unread in the socket, and must not count as overdue.
-		// The read loop is busy if readSequence has changed, or is even, which means that it is not blocked in Read.
+		// Record when our read loop was last busy. A heartbeat reply can sit unread during that time, which is not the
+		// server's fault. The loop increments readSequence before and after each Read, so it is idle only while the
+		// number stays odd and unchanged.
 		if sequence := c.readSequence.Load(); sequence != lastSequence || sequence%2 == 0 {
 			lastBusy, lastSequence = now, sequence
 		}
@@ -142,8 +143,8 @@ func (c *Conn) expireCalls(now time.Duration) time.Duration {
 		}
 
 		for _, ticket := range due {
-			// Over gRPC, c.nc is not a socket but an in-process translator that turns our frames into gRPC calls. A
-			// request that we wrote to c.nc may still be queued in the translator, so ask whether it has really left.
+			// Find out whether the request has really been sent. With gRPC, c.nc is not a socket but an in-process
+			// adapter, which may still have the request in its own queue.
 			bridge, isBridge := c.nc.(interface{ Holds(id messages.ID) bool })
 			isHeld := isBridge && bridge.Holds(c.table.id(ticket))
 

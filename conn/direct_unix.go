@@ -12,7 +12,7 @@ import (
 type direct struct {
 	socket  syscall.RawConn
 	attempt func(fd uintptr) bool // makes one write system call; stored here to avoid allocating a closure per write
-	b       []byte                // holds the bytes that attempt should write
+	b       []byte                // the data for that system call
 	n       int                   // how many bytes attempt has written; negative after an error
 }
 
@@ -31,7 +31,7 @@ func newDirect(nc net.Conn) *direct {
 	d := &direct{socket: socket}
 	d.attempt = func(fd uintptr) bool {
 		d.n, _ = syscall.Write(int(fd), d.b)
-		return true // tells RawConn.Write not to wait for the socket; our write loop handles leftovers and errors
+		return true // never wait for the socket, even after a partial or failed write; the write loop takes over then
 	}
 	return d
 }

@@ -96,7 +96,7 @@ type mode uint8
 const (
 	timed    mode = iota // the request is registered until its first reply, or until Config.Timeout expires
 	untimed              // the request is registered until its first reply, however long that takes
-	exchange             // the request stays registered for many replies, until Conn.Forget is called
+	exchange             // the request is registered for any number of replies, until Conn.Forget is called
 )
 
 // identifyTicket is the request number of the first request on a connection. If we have dialed an HTTP port by mistake,
@@ -124,7 +124,7 @@ type entry struct {
 	received  int64         // is how many bytes the connection had received when this request was queued
 	size      int32         // size of the request's frame in bytes
 	mode      mode
-	unsent    bool // is true if the request was still being sent when its previous deadline passed
+	unsent    bool // the timeout was extended because we had not finished sending the request
 }
 
 const (
@@ -161,8 +161,8 @@ func (t *table) find(k Ticket) *entry {
 func (t *table) add(e entry) {
 	slot := t.slot(e.ticket)
 	for slot.waiter != nil {
-		// A request's slot is its number modulo the table size. A long-lived request, such as a subscription, keeps its
-		// slot, so new numbers wrap around to that slot however large the table is. Use the overflow map instead.
+		// The slot is taken. We normally grow the table, but use the overflow map if that cannot help: the table is at
+		// its limit, or the slot holds a long-lived request, which new requests would hit again at any table size.
 		if len(t.slots) == maxSlots || slot.mode == exchange {
 			slot = new(entry)
 			t.overflow[e.ticket] = slot
@@ -214,10 +214,10 @@ func (t *table) all() iter.Seq[*entry] {
 	}
 }
 
-// due returns the requests that have timed out, ordered by deadline. It also returns when to call it again, which is
-// normally the earliest remaining deadline, but never later than the caller's second argument.
+// due returns the requests that have timed out, ordered by deadline. It also returns when to check again, which is
+// normally the next deadline. The argument named before is an upper limit for that time.
 //
-// Each call scans the whole table. That is affordable because, while replies are prompt, the next deadline is far off.
+// It scans the whole table, but it rarely runs: as long as replies are prompt, the next deadline is far off.
 func (t *table) due(now, before time.Duration) (due []Ticket, next time.Duration) {
 	next = before
 	var overdue []entry
@@ -240,7 +240,8 @@ func (t *table) due(now, before time.Duration) (due []Ticket, next time.Duration
 		due = append(due, overdue[i].ticket)
 	}
 
-	// Delay the next call by at least 1 ms per 1,000 entries, or a burst of timeouts would cause a table scan for each.
+	// Wait at least 1 ms per 1,000 entries before the next scan. Otherwise, during a burst of timeouts, we would scan
+	// the whole table once for each of them.
 	return due, min(before, max(next, now+time.Duration(entries/1000)*time.Millisecond))
 }
 
@@ -258,9 +259,8 @@ func (t *table) expire(k Ticket, now, more time.Duration, written, received int6
 		left = int64(e.size)
 	}
 
-	// Some callers do not want a timeout while their request is still being sent, and say so by implementing Patient.
-	// We extend their deadline and report the progress in an UnsentError, so that they can decide whether to keep
-	// waiting.
+	// Extend the deadline of a request that we are still sending, if its handler allows that by implementing Patient.
+	// The handler gets an UnsentError with the progress so far, and can decide whether to keep waiting.
 	_, canExtend := w.(Patient)
 	needsMoreTime := left > 0 || e.unsent
 	if canExtend && needsMoreTime {
@@ -269,7 +269,7 @@ func (t *table) expire(k Ticket, now, more time.Duration, written, received int6
 		if left > 0 {
 			return w, &UnsentError{Size: int64(e.size), Left: min(left, int64(e.size)), Ahead: max(left-int64(e.size), 0)}
 		}
-		return nil, nil // the request is finally sent, and the new deadline gives the server a full timeout to reply
+		return nil, nil // we have only just finished sending, so give the server a full timeout to reply
 	}
 
 	cause = ErrTimeout
@@ -388,8 +388,8 @@ func (c *Conn) start(k Ticket, r messages.Request, credentials []byte, w Waiter,
 	}
 	c.out.signal()
 
-	// Call sendTime only after the request is queued. It caches the clock until the next socket write, so if queuing
-	// failed and no write followed, a later request would get that old time and expire early.
+	// Compute the deadline only now that queuing has succeeded. sendTime reuses one clock reading until the next socket
+	// write. After a failure, no write would follow, so a later request would get that old time and expire early.
 	var deadline time.Duration
 	if m == timed {
 		deadline = c.sendTime() + c.cfg.Timeout

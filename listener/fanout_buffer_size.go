@@ -12,9 +12,9 @@ const (
 	// listenerBuffer is the most events that a shared subscription buffers for one listener. The buffer's usual limit
 	// in bytes applies too.
 	listenerBuffer = 16 << 10
-	// fanoutSlots is how many events all listeners of one shared subscription may buffer in total. At 40 bytes per
-	// entry, that is 20 MiB plus the event data. With very many listeners the total can be higher, because each may
-	// always buffer defaultConsumerBuffer events.
+	// fanoutSlots is how many events the listeners of one subscription may buffer in total. That takes 20 MiB (40 bytes
+	// each), plus the event data. It is a soft limit, because every listener is guaranteed a buffer of the default
+	// size.
 	fanoutSlots = 32 * listenerBuffer
 )
 
@@ -29,9 +29,9 @@ func (c *Consumer) hasUsedItsShare() bool {
 	return 2*slots > share
 }
 
-// shrink frees the memory of a listener's buffer that grew during a burst. It keeps at most the default number of
-// events and drops the newest. So the buffer must be empty, or the listener must be about to leave the shared
-// subscription and reread the dropped events from the server. c.mu must be locked.
+// shrink cuts a listener's buffer back to the default size after a burst, discarding the newest events if they don't
+// fit. So call it only when the buffer is empty, or when the listener is about to reread those events from the server.
+// c.mu must be locked.
 func (c *Consumer) shrink() {
 	if !c.feedsListener || len(c.ring) <= defaultConsumerBuffer {
 		return

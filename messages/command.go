@@ -69,7 +69,7 @@ const (
 	ClientIdentified Command = 0xF6
 )
 
-// These commands are not in the TCP protocol. They exist so that the client's hooks can identify gRPC-only operations.
+// These codes are never sent to a server. They only label operations that TCP lacks, for hooks such as tracing.
 const (
 	appendStreams Command = 0xE0
 	// getGroupInfo names the operation that reads the settings of a persistent subscription group.

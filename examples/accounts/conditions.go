@@ -48,7 +48,7 @@ func checkConditions(r *http.Request, now eventsrc.Token) error {
 // firstETag matches the first ETag of a list, and the comma after it.
 var firstETag = regexp.MustCompile(`^((?:W/)?"[^\x00-\x20"\x7f]*")[ \t]*(?:,|$)`)
 
-// These constants tell findETag whether a weak ETag can match.
+// These are the values for findETag's last argument, which says whether to accept weak ETags (those with W/ in front).
 const (
 	strongOnly = false
 	allowWeak  = true

@@ -48,7 +48,8 @@ func (b *bank) next() (account string, e eventstore.EventData) {
 		return b.event(opened, i, 0)
 	}
 
-	if b.closing < 0 && b.left == 1 { // only one more event follows, so use both to empty and close an account
+	// With only this event and one more to generate, pick an account to empty and then close.
+	if b.closing < 0 && b.left == 1 {
 		b.closing = len(b.balance) - 1
 	}
 	if i := b.closing; i >= 0 {

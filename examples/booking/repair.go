@@ -12,7 +12,7 @@ import (
 	"github.com/goeventstore/eventstore/listener/pgxstore"
 )
 
-// nights lets listener.Verify and listener.Repair read and delete the SQL rows that hold one room's booked nights.
+// nights tells the tools that verify and repair our SQL table how to read and delete the bookings of one room.
 var nights = listener.Rows[*pgxstore.Tx]{
 	Read: func(ctx context.Context, tx *pgxstore.Tx, stream string) (text string, err error) {
 		const query = "SELECT coalesce(jsonb_agg(n ORDER BY night), '[]')::text FROM nights_v1 n WHERE room = $1"

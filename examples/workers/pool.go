@@ -29,7 +29,7 @@ type message struct {
 	err     error // why the worker exited; nil for status 0
 }
 
-// workerExited is the kind of message that reports a worker's exit. We make it up when the worker's process has ended.
+// workerExited is the kind of message that we send on a worker's behalf when its process has ended.
 const workerExited = ""
 
 // runWorkers starts two worker processes and returns when all orders are processed. Once both are ready, it calls

@@ -18,7 +18,7 @@ const workerCommand = "worker"
 const (
 	lineFormat  = "%s %d %d\n"
 	workerReady = "ready" // the worker has joined the consumer group
-	workerStuck = "began" // the worker has begun an order and hangs on purpose, so that the demo can kill it
+	workerStuck = "began" // the worker is hanging mid-order on purpose, waiting for the demo to kill it
 	workerDone  = "done"  // the worker has processed an order
 )
 

@@ -34,8 +34,8 @@ type Store struct {
 	bucket []byte
 }
 
-// location identifies a Store's database and bucket, so that listeners can detect that they share a checkpoint by
-// accident. Store embeds this lowercase alias because embedding checkpoints.Place would export a field named Place.
+// location identifies the database and bucket, so that we can detect two listeners that use the same checkpoint. It is
+// an alias only so that the embedded field in Store stays unexported.
 type location = checkpoints.Place
 
 var (
@@ -43,7 +43,8 @@ var (
 	_ listener.Remover            = (*Store)(nil)
 )
 
-// idKey returns the bucket key for a checkpoint's ID, which detects a restored backup; see [listener.CheckpointID].
+// idKey returns the key under which we store the named checkpoint's ID. A listener uses that ID to detect that the
+// event store was restored from a backup. See [listener.CheckpointID].
 func idKey(name string) []byte { return []byte("$id:" + name) }
 
 // New returns a store that uses the named bucket of db, which must not hold anything else. The bucket is created if it
@@ -131,7 +132,7 @@ func (s *Store) InTx(
 			return err
 		}
 		if next == at {
-			return nil // the checkpoint has not moved, so keep the checkpoint ID that is stored with it
+			return nil // the checkpoint is unchanged, so its stored ID is still right
 		}
 		return s.writeID(ctx, tx, name)
 	})

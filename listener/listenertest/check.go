@@ -86,7 +86,7 @@ type checker struct {
 	current *process           // the simulated process that gets the next event
 	sample  []event            // the events to test with, in the order of the log
 
-	// We first handle all events in order, without simulated faults. The fields below hold the results of that run.
+	// These are the results of the reference run, which simulates no faults. All other runs are compared with it.
 	events     []event       // in the order they succeeded; one that failed at first may come after later ones
 	want       [][]string    // want[n] has the rows after n events
 	eventTime  time.Duration // the average time per event
@@ -102,16 +102,14 @@ func (c *checker) run(ctx context.Context, schedules func(*checker) []schedule) 
 
 	var first error
 	for _, s := range schedules(c) {
-		// After a failure, skip to the last scenario. It rebuilds the model a second later, to expose uses of the
-		// clock.
+		// Once a scenario has failed, run only the one that checks whether the handler depends on the current time.
 		if first != nil && s.kind != later {
 			continue
 		}
 
 		err = c.try(ctx, s)
-		// A handler that stores time.Now() can fail any scenario, with misleading advice. Only the last scenario, which
-		// rebuilds the model a second later, names the real cause. So if it finds a bug, its error replaces the earlier
-		// one.
+		// Keep the first error, unless the final scenario shows that the handler depends on the current time. That bug
+		// can make any scenario fail, so the earlier error would give misleading advice.
 		if first == nil || errors.As(err, new(*finding)) {
 			first = err
 		}
@@ -244,8 +242,8 @@ func (c *checker) restart(ctx context.Context) (err error) {
 	return c.current.callOnInit(ctx)
 }
 
-// awaitNextSecond waits until a second has passed since the read model was first built. This lets the next build expose
-// a handler that stores the current time: its rows will differ, even with timestamps in whole seconds.
+// awaitNextSecond waits until one second after the first test run finished. If the handler wrongly stores the current
+// time, the next run then writes different rows, even if the timestamps are in whole seconds.
 func (c *checker) awaitNextSecond(ctx context.Context) error {
 	return pause.For(ctx, time.Second-time.Since(c.finishedAt))
 }

@@ -39,8 +39,8 @@ func (f *finding) Is(target error) bool {
 
 func (f *finding) As(target any) bool { return errors.As(f.cause, target) }
 
-// isRetried reports whether the test should retry after err. Any failure of the handler under test (a *finding) may be
-// temporary, for example if the handler needs another event first. So we retry all of those except panics.
+// isRetried reports whether err is worth a retry: it comes from the handler under test, and is not a panic. Such an
+// error may be temporary. For example, the handler may need another event to be handled first.
 func isRetried(err error) bool {
 	return errors.As(err, new(*finding)) && !errors.As(err, new(*eventstore.PanicError))
 }

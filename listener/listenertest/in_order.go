@@ -8,9 +8,10 @@ import (
 	"github.com/goeventstore/eventstore/listener/internal/eventinfo"
 )
 
-// This file has the test scenarios that do not reorder events. They save and load real checkpoints instead of counting
-// events, because saving and loading run user code that can affect the result. For example, a store may write out an
-// in-memory read model only when it saves a checkpoint, and an OnInit hook may change where to resume.
+// This file has the test scenarios that deliver events in their original order.
+//
+// They really save and load checkpoints, because that runs user code which can change the result. For example, a store
+// may write its in-memory rows to disk only when it saves a checkpoint.
 
 // step delivers one group of events. It takes a model that reflects events[:from], and makes it reflect events[:to].
 type step func(ctx context.Context, from, to int) error
@@ -125,8 +126,8 @@ func (c *checker) alternateInstances(instanceOf func(i int) int) func(context.Co
 		instances := [2]*process{first, c.current}
 		return c.inSteps(1, func(ctx context.Context, from, to int) error {
 			next := instances[instanceOf(from)]
-			// A real listener calls OnInit when it takes over from another instance, but not when only a partition
-			// moves.
+			// Call OnInit when the other process takes over, as a real listener does. With partitions, a real listener
+			// takes them over without calling OnInit, so we don't call it either.
 			acquiresLease := next != c.current && c.cfg.Partitions == 0
 			c.current = next
 			if acquiresLease {

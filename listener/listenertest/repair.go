@@ -24,7 +24,8 @@ func (c *checker) repairSchedules() []schedule {
 	}}
 }
 
-// repairEachStream checks that rebuilding each stream's rows with Model.Repair leaves a correct read model unchanged.
+// repairEachStream tests the user's Model.Repair function, which rebuilds the rows that come from one stream. The rows
+// are correct to begin with, so repairing a stream must not change them.
 func (c *checker) repairEachStream(ctx context.Context) error {
 	err := c.advance(ctx, 0, len(c.events))
 	if err != nil {
@@ -36,7 +37,8 @@ func (c *checker) repairEachStream(ctx context.Context) error {
 		repair := fmt.Sprintf("the repair of %q up to the event %v", stream, last)
 		err = c.model.Repair(ctx, c.current.listener, stream)
 		switch {
-		case errors.Is(err, eventstore.ErrArgument): // Repair does not support this listener; the handler is not at fault
+		// Don't report this as a bug in the handler. It means that Repair does not support this listener.
+		case errors.Is(err, eventstore.ErrArgument):
 			return fmt.Errorf("call Model.Repair: %w", err)
 		case err != nil && !isRemoved(err):
 			return failure(repair+" fails", err)

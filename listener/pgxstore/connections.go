@@ -47,9 +47,9 @@ func canCopy(pool *pgxpool.Pool) bool {
 	return !options.IsValid() || options.IsZero()
 }
 
-// fresh is a source of newly opened connections, taken from the application's pool and closed after use. We need them
-// to retry a transaction, because a migration may have invalidated the prepared statements on old connections. We
-// normally create a temporary pool for that, and use this type only if we cannot copy the pool's configuration.
+// fresh gets brand-new connections from the application's pool, and closes them after use. We retry a transaction on
+// one when a schema migration may have broken the prepared statements of the old connections. It is a fallback for
+// pools whose configuration we cannot copy. For all others, we open a temporary pool.
 type fresh struct{ pool *pgxpool.Pool }
 
 // acquire makes the pool open a new connection, and returns it. Another goroutine may get that one first, leaving us an
@@ -69,15 +69,15 @@ func (f fresh) acquire(ctx context.Context) (*pgxpool.Conn, error) {
 	return f.pool.Acquire(ctx)
 }
 
-// release closes the connection so that the application cannot reuse it. Behind a pooler such as PgBouncer, our retry
-// may have run DEALLOCATE ALL, which also drops prepared statements that the application still expects to be there.
+// release closes the connection instead of letting the application reuse it. Behind a pooler such as PgBouncer, we may
+// have run DEALLOCATE ALL on it, so the application's prepared statements could be missing.
 func (f fresh) release(ctx context.Context, conn *pgxpool.Conn) {
 	_ = conn.Conn().Close(ctx)
 	release(f.pool, conn)
 }
 
-// holdTime limits how long holdIdle keeps a pool's idle connections, which it does to make the pool open a new one. The
-// limit prevents a deadlock: another goroutine may take the new connection, and then wait for one that we are keeping.
+// holdTime limits how long we hoard a pool's idle connections to force it to open a new one. Without a limit we could
+// deadlock: another goroutine might take the new connection, and then wait for one of ours.
 const holdTime = time.Second
 
 // holdIdle takes all idle connections, so that the pool has to open a new one for the next caller. If the pool is full,

@@ -42,8 +42,8 @@ func (e Effects[T]) checks(s listener.Store) []check {
 	)
 }
 
-// put imitates a handler's transaction. It saves a checkpoint and writes the same value to a test row, so that we can
-// tell if both were committed together. It calls then(tx) just before the commit, and rolls back if that call fails.
+// put runs a transaction that writes next twice: as the checkpoint, and to a test row. Comparing the two later shows
+// whether the transaction was atomic. The callback then runs just before the commit, and can fail to force a rollback.
 func (e Effects[T]) put(ctx context.Context, f *trial, s listener.Store, next eventstore.Checkpoint, then func(T) error) error {
 	f.True(is[listener.TxStore[T]](s), "the lease of a TxStore[T] must be a TxStore[T] too, but %T is not", s)
 	return s.(listener.TxStore[T]).InTx(ctx, f.name, func(tx T, _ eventstore.Checkpoint) (eventstore.Checkpoint, error) {
@@ -63,8 +63,8 @@ func (e Effects[T]) suffixes(f *trial, s listener.Store) {
 func commit[T any](T) error           { return nil }
 func errOf(_ string, err error) error { return err }
 
-// has asserts that the stored checkpoint and the test row both equal want. Each test transaction writes the same value
-// to both, so a mismatch means that it was not atomic. We read through a second store, as another process would.
+// has asserts that a transaction stored want in both places: as the checkpoint, and in the test row. If only one
+// matches, the transaction was not atomic. It reads through a second store, to see what another process would see.
 func (e Effects[T]) has(f *trial, want eventstore.Checkpoint) {
 	f.loads(f.store, want, nil)
 	f.NoError(f.other.(listener.TxStore[T]).InTx(f.ctx, f.name, func(tx T, at eventstore.Checkpoint) (eventstore.Checkpoint, error) {
@@ -131,8 +131,8 @@ func (e Effects[T]) isolation(f *trial) {
 	e.has(f, eventstore.At(20))
 }
 
-// listen returns a function that creates a test listener on the given store. For each event, the listener's handler
-// calls before(tx), and then writes the event's checkpoint to a test row in the same transaction.
+// listen returns a constructor for test listeners that use s. Their handler records each event's position in a test
+// row. It first calls before, so that a test can act inside the handler's transaction.
 func (e Effects[T]) listen(f *trial, s listener.Store, before func(T) error) builder {
 	return func(c *eventstore.Client, cfg listener.Config) (*listener.Listener, error) {
 		return listener.NewTx(c, cfg, s.(listener.TxStore[T]), func(ctx context.Context, tx T, event eventstore.ResolvedEvent) error {

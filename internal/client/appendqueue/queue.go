@@ -39,9 +39,8 @@ const (
 const (
 	// MaxBatch is the maximum frame size of a batch.
 	MaxBatch = 256 << 10
-	// gatherLimit is the size in bytes at which we stop waiting for a batch to grow. Larger batches would hardly save
-	// the server any work. With several small batches, the callers of one can continue while the server stores the
-	// next.
+	// gatherLimit is the size in bytes at which we send a batch without waiting for more appends. Larger batches save
+	// the server little work, and keep their callers waiting longer.
 	gatherLimit = 16 << 10
 
 	noStream = -1 // as an expected version: the stream must not exist. Lower values are wildcards such as Any
@@ -61,15 +60,14 @@ type Append[T any] struct {
 	IDs           IDs
 
 	sent    bool // the append is in flight
-	follows bool // is true if this append must be stored after the previous one, but did not wait for its reply
-	// unchecked is true if this append and an adjacent one were in flight together without exact expected versions. The
-	// server would accept them in either order, so we check their order ourselves, from the event numbers in the
-	// replies.
+	follows bool // we pipelined this append: it was sent before the reply to the one that it must follow
+	// unchecked is true if the server does not enforce this append's order, so we must verify it from the reply. That
+	// is the case for a pipelined append without an exact expected version, and for the append that it follows.
 	unchecked bool
 	retries   bool // the request that carries this append has failed and is being retried
-	// group keeps appends that are resent from being batched with other appends: only those with the same value may
-	// share a request. A new append has 0. When a request fails, its appends get a value that no other append has. An
-	// append that must be resent alone, for example to isolate a bad event, gets a value of its own.
+	// group limits batching: only appends with the same group may share a request. New appends are in group 0. The
+	// appends of a failed request get a fresh group, so that they are not mixed with others when resent. An append that
+	// must be resent alone gets a group to itself.
 	group uint64
 	link  linked.Link[Append[T]]
 }
@@ -81,12 +79,13 @@ func (a *Append[T]) prev() *Append[T] { return a.link.Prev() }
 
 func (a *Append[T]) isExact() bool { return a.Expected >= noStream }
 
-// isUnordered reports whether the caller chose the event IDs and gave a wildcard expected version, such as Any. The
-// client does not promise any order among such appends, so they may overtake each other.
+// isUnordered reports whether the append may be reordered with others like it. We promise no order for appends that
+// have both caller-chosen event IDs and a wildcard expected version, such as Any.
 func (a *Append[T]) isUnordered() bool { return a.IDs == OwnIDs && !a.isExact() }
 
-// continues reports whether a's expected version lets it directly follow prev. Either a expects the version that prev
-// produces, or both use the same wildcard, such as Any. Empty appends and metadata writes never qualify.
+// continues reports whether a picks up where prev leaves off. For example, if prev expects version 5 and adds two
+// events, a must expect 7. Two appends with the same wildcard version, such as Any, also qualify. Empty appends and
+// metadata writes never do.
 func (a *Append[T]) continues(prev *Append[T]) bool {
 	expected := prev.Expected
 	if prev.isExact() {
@@ -110,25 +109,25 @@ type Queue[T any] struct {
 	Server *Server
 
 	appends linked.List[Append[T]]
-	// next is the append to send next. It moves back to a failed append only when nothing is in flight.
+	// next is the append to send next. Once nothing is in flight, it is reset to the oldest, so that resends go first.
 	next        *Append[T]
 	waitingSize int    // the total Size of the waiting appends
 	groups      uint64 // is a counter that generates unique values for Append.group
 
 	sent      int // the number of appends in flight
 	async     int // how many appends in flight have Async set
-	unordered int // is how many of the appends counted in async may overtake each other
+	unordered int // how many Async appends in flight may be stored in any order among themselves
 
 	due       bool // time is up for collecting a larger batch; send what is waiting
-	pipelined bool // is true if an append was sent without waiting for one it depends on; reset when none is in flight
+	pipelined bool // we have sent an append ahead of its predecessor's reply since the queue was last idle
 	draining  bool // some appends must be resent, so we send nothing until all requests in flight have ended
-	// lastFailed is true if the last request failed, or succeeded while other appends were waiting to be resent. While
-	// it is true, we do not pipeline appends that must stay in order.
+	// lastFailed stops us from pipelining after a failure. It stays true until a request succeeds with no other append
+	// waiting to be resent.
 	lastFailed bool
 
-	// stored holds, in call order, the event numbers of recent pipelined appends that had no exact expected version.
-	// The server accepts such appends in any order, so we check that the numbers increase, to detect a retry that came
-	// late.
+	// stored lists the event numbers that recent pipelined appends received, in call order. We use it to notice when a
+	// resent append lands out of order. It covers only appends without an exact expected version, since the server
+	// checks the others.
 	stored []storedAppend
 }
 
@@ -225,8 +224,7 @@ func (q *Queue[T]) maySend(a *Append[T]) bool {
 		return false
 	case q.sent == 0:
 		return true
-	// While draining, some appends wait to be resent and must not be overtaken. A metadata write may overtake no
-	// append.
+	// Wait if earlier appends need resending, so as not to overtake them. A metadata write always waits its turn.
 	case q.draining || a.Metadata:
 		return false
 	}

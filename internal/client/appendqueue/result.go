@@ -37,7 +37,7 @@ const (
 	PartlyStored                // the stream has only a prefix of the append's events
 	OutOfOrder                  // the append is stored, but out of order with another append
 
-	alone // alone means "resend this append in a request of its own". It is internal: Queue.Resolve converts it to Again.
+	alone // alone is like Again, but the append is resent in a request of its own. Callers only ever see Again.
 )
 
 // Interrupt records that an attempt has failed, so that the request for the n appends starting at first needs a retry.
@@ -79,7 +79,9 @@ func (q *Queue[T]) Resolve(first *Append[T], n int, r Result, each func(a *Appen
 		case r.Outcome == Stored:
 			v = q.classifyStored(a, offset, &r)
 		case r.Outcome == Withdrawn && r.Unknown && !a.isExact():
-			v = alone // resend unbatched: it may be stored, and servers detect duplicates only at a request's start
+			// The append may already be stored, so resend it on its own. The server recognizes a duplicate only at the
+			// start of a request.
+			v = alone
 		case r.Outcome == Withdrawn:
 			v = Again
 		case a != first || n > 1:
@@ -107,8 +109,8 @@ func (q *Queue[T]) Resolve(first *Append[T], n int, r Result, each func(a *Appen
 	}
 }
 
-// classifyStored decides the result of one append in a successful batch, where offset events precede it. The append may
-// still be unstored: if an earlier attempt stored only part of the batch, a retry succeeds without adding the rest.
+// classifyStored decides the result for one append in a batch that succeeded. Success does not mean that the whole
+// batch is stored: after a retry, only its first r.Events events may be. This append starts at event index offset.
 func (q *Queue[T]) classifyStored(a *Append[T], offset int, r *Result) Verdict {
 	switch {
 	case offset >= r.Events && a.Events > 0:
@@ -134,7 +136,7 @@ func (q *Queue[T]) confirmOrder(a *Append[T], number int64) bool {
 	isTooEarly := i > 0 && q.stored[i-1].number > number
 	isTooLate := i < len(q.stored) && q.stored[i].number < number
 	isOutOfOrder := isTooEarly || isTooLate
-	// When two appends have swapped places, we report only the one that was resent. A nonzero group marks a resend.
+	// If two appends have swapped places, blame only the one that was resent. Resent appends have a nonzero group.
 	if a.group != 0 && isOutOfOrder {
 		return false
 	}
@@ -146,28 +148,32 @@ func (q *Queue[T]) confirmOrder(a *Append[T], number int64) bool {
 	return true
 }
 
-// classifyRejected decides whether one append of a failed batch fails too or is resent. Batching must not change any
-// append's result. Set "again" if an earlier append of the batch will be resent, which may change the stream's version.
+// classifyRejected decides whether to fail or resend one append of a failed batch. The goal is the result that the
+// append would have had without batching. again says that an earlier append of the batch is being resent.
 func classifyRejected[T any](a *Append[T], offset int, again bool, r *Result) Verdict {
 	switch {
-	case r.Outcome == Invalid: // resend separately: perhaps just one is bad, or the batch is too big for a proxy
+	// Resend each append separately. Perhaps just one of them is invalid, or the batch is too big for a proxy.
+	case r.Outcome == Invalid:
 		return alone
 	case r.Outcome != WrongVersion:
 		return Done
 	case r.Unknown:
-		// An earlier attempt may have stored some of these appends. The server recognizes already stored events only if
-		// they come first in a request, so resend each append in a request of its own.
+		// The conflict may be with our own earlier attempt, which may have been stored. Resend each append separately,
+		// because the server recognizes a duplicate only at the start of a request.
 		return alone
 	case !a.isExact():
 		return Done
 	case !r.HasCurrent: // without the stream's current version, we cannot tell which appends conflict
 		return alone
 	case a.IDs != NewIDs && a.Expected < r.Current:
-		return alone // it may be stored already, and the server detects a duplicate only at the start of a request
+		// This append may repeat one that is already stored. Resend it on its own, because the server recognizes a
+		// duplicate only at the start of a request.
+		return alone
 	case a.Expected == r.Current && offset == 0:
-		return alone // the batch was rejected although its version was right, so resending it whole would fail again
+		// The batch expected the right version and still failed, so it would fail again. Try this append on its own.
+		return alone
 	case a.Expected == r.Current || again:
-		return Again // unlike the batch, this append expects the right version, or may after earlier ones are resent
+		return Again // resend, as the stream is at the expected version, or earlier resends may bring it there
 	}
 	return Done
 }

@@ -9,7 +9,7 @@ type appendFailure struct {
 	// isDirect means that we seem to talk straight to a cluster member, with no proxy. Only then can "not leader" or
 	// "not ready" prove that nothing was stored. A proxy may have sent the append before, perhaps to another node.
 	isDirect   bool
-	isOnlyOpen bool // is true if only the gRPC call's newest append lacks a reply, so a refusal must be about it
+	isOnlyOpen bool // is true if the append that we sent last is the only one still waiting for a reply
 	isInChain  bool
 }
 
@@ -18,9 +18,9 @@ type failureStage uint8
 
 const (
 	beforeCall failureStage = iota // our check of the node failed, so the append was never sent
-	atOpening                      // the gRPC call failed before or with its response headers
+	atOpening                      // the gRPC call failed while it was being opened
 	inReply                        // the node reported the failure in its reply to this particular append
-	atEnd                          // the failure was reported in the final status of the whole gRPC call
+	atEnd                          // the error ended the whole gRPC call, and names no particular append
 )
 
 // provesAbsence reports whether the failure proves that this attempt stored nothing. The client may then resend the

@@ -7,7 +7,7 @@ import (
 	"github.com/goeventstore/eventstore/messages"
 )
 
-// waitingAppends tracks the appends that wait for the previous gRPC call to finish, so that they cannot overtake it.
+// waitingAppends tracks the appends that are queued until the previous gRPC call finishes, and their total size.
 type waitingAppends struct {
 	mu    sync.Mutex // guards the fields below
 	ids   map[messages.ID]struct{}
@@ -16,21 +16,22 @@ type waitingAppends struct {
 
 var errBacklog = errors.New("too many appends wait for the server, although their callers have given up")
 
-// hold counts an append as waiting to be sent. It never blocks, so the sender must limit its own appends in flight.
+// hold adds an append to our count of queued, unsent appends. It does not block, however many are queued, so it is up
+// to the client to limit how much it sends.
 func (b *Bridge) hold(a pendingAppend) {
 	w := &b.waiting
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.ids[a.id] = struct{}{}
 	w.bytes += a.bytes
-	// If the waiting appends exceed twice what the client may have in flight, disconnect it. We cannot reject just this
-	// append: later appends might be stored before the client resends it, which would break their order.
+	// Disconnect a client that has queued more than twice its allowed bytes. Rejecting only this append is not safe:
+	// later appends could be stored before the client resends it, which would break their order.
 	if w.bytes/2 > max(b.cfg.AppendBytes, messages.MaxFrame) {
 		b.fail(errBacklog)
 	}
 }
 
-// markStarted records that the previous gRPC call has finished, so this call's appends no longer count as waiting.
+// markStarted records that this gRPC call may now send its appends, and removes them from our count of queued appends.
 func (c *batchCall) markStarted() {
 	w := &c.b.waiting
 	c.mu.Lock()

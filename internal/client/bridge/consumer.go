@@ -20,7 +20,7 @@ type consumer struct {
 	acks  *queue                 // sends acks on the current gRPC call; nil while we reconnect
 	limit int                    // the maximum number of entries in held
 	held  map[uuid.UUID]delivery // the messages that the client has received but not acked or nacked
-	// copies holds the messages that were unacknowledged when the last gRPC call stopped. The node will resend them.
+	// copies lists the messages that we expect the server to resend after a reconnect, so that we can drop them.
 	copies map[uuid.UUID]delivery
 }
 
@@ -39,14 +39,14 @@ func (c *consumer) join(acks *queue, window int32) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.acks = acks
-	c.limit = 2*int(min(window, 1<<20)) + 16 // leave ample slack: a client that acks in time stays within the window
+	c.limit = 2*int(min(window, 1<<20)) + 16 // twice the server's limit on unacked messages, for ample slack
 	if c.held == nil {
 		c.held = make(map[uuid.UUID]delivery)
 	}
 }
 
-// leave stops using the subscription's gRPC call, and returns its queue of acks, or nil if no call was open. The node
-// will resend all unacknowledged messages after we reconnect, so leave saves them in c.copies to recognize duplicates.
+// leave prepares for a reconnect. It remembers which messages are unacknowledged, because the server will resend them
+// and we must drop those duplicates. It returns the old gRPC call's queue of acks, or nil if no call was open.
 func (c *consumer) leave() (acks *queue) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -65,8 +65,8 @@ func (c *consumer) requests() *queue {
 	return c.acks
 }
 
-// deliver reports whether to pass a message on to the client, and if so records it as unacknowledged. It drops the
-// duplicate that a reconnect causes. If the node resends a message for another reason, such as a timeout, it passes.
+// deliver reports whether to pass a message on to the client, and if so records it as unacknowledged. It returns false
+// for a duplicate that was caused by our own reconnect. Other redeliveries, as after a timeout, are passed on.
 func (c *consumer) deliver(e *rpc.Record) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -76,14 +76,15 @@ func (c *consumer) deliver(e *rpc.Record) bool {
 
 	if first, ok := c.copies[e.ID]; ok && first.number == e.Number && first.prepare == e.Prepare {
 		delete(c.copies, e.ID)
-		if _, held := c.held[e.ID]; !held { // the client has acked this message, but the ack was lost, so ack it again
+		// If the client has already acked this message, the server must have missed that. Repeat the ack.
+		if _, held := c.held[e.ID]; !held {
 			c.ack(e.ID)
 		}
 		return false
 	}
 
-	// If the client lets messages time out instead of acking them, these maps grow forever, so clear them at a limit.
-	// We then cannot recognize those messages if the node resends them, and the client may get them twice.
+	// Forget all tracked messages when there are too many. Otherwise a client that never acks would make these maps
+	// grow forever. The price is that we no longer filter out duplicates of the forgotten messages.
 	if len(c.held) >= c.limit {
 		clear(c.held)
 		clear(c.copies)
@@ -98,14 +99,14 @@ func (c *consumer) ack(ids ...uuid.UUID) {
 	c.acks.announce()
 }
 
-// answer records that the client has acked or nacked messages. It returns the queue on which to forward that to the
-// node, or nil while we reconnect. A nack may ask for redelivery, so we stop dropping duplicates of nacked messages.
+// answer records that the client has acked or nacked the given messages. It returns the queue for forwarding that to
+// the server, or nil during a reconnect.
 func (c *consumer) answer(ids []uuid.UUID, isNack bool) *queue {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, id := range ids {
 		delete(c.held, id)
-		if isNack {
+		if isNack { // a nack may ask the server to resend the message, so don't drop that as a duplicate
 			delete(c.copies, id)
 		}
 	}
@@ -126,7 +127,7 @@ func (c *consumer) keepAlive() bool {
 }
 
 const (
-	// finishTime is how long we delay a planned reconnect, as after a GOAWAY, for newly delivered messages to be acked.
+	// finishTime is how long a planned reconnect waits for the client to ack messages that arrive during the wait.
 	finishTime = 30 * time.Second
 	finishStep = 250 * time.Millisecond
 )
@@ -137,8 +138,8 @@ func (c *consumer) finish(ctx context.Context) error {
 	var keptAlive time.Time
 	startedAt := time.Now()
 	isWorthWaiting := func() bool { return time.Since(startedAt) < finishTime && c.holdsFrom(time.Now()) }
-	// Always wait for the messages delivered before startedAt to be acked or nacked. For messages delivered since then,
-	// wait only up to finishTime, because they keep coming and a busy client might never be done with all of them.
+	// Wait until the client has acked or nacked every message that it had when we started. Newer messages get only
+	// until finishTime. They keep arriving, so we might otherwise wait forever.
 	for c.holdsFrom(startedAt) || isWorthWaiting() {
 		if time.Since(keptAlive) >= silenceTime/2 && c.keepAlive() {
 			keptAlive = time.Now()
@@ -150,7 +151,7 @@ func (c *consumer) finish(ctx context.Context) error {
 	return waitForAcks(ctx, c.leave())
 }
 
-// holdsFrom reports whether any message delivered at or before t is still waiting for the client's ack or nack.
+// holdsFrom reports whether the client is still working on any message that it received at or before t.
 func (c *consumer) holdsFrom(t time.Time) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()

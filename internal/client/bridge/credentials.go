@@ -10,8 +10,8 @@ import (
 	"github.com/goeventstore/eventstore/messages"
 )
 
-// extractToken removes the bearer token, if any, from a client's request frame, and saves it for the gRPC call's
-// Authorization header. Only this library's client can put a token in a frame, so other clients' frames are left alone.
+// extractToken moves the bearer token, if any, out of a request's body, and saves it for the Authorization header.
+// Tokens are our own extension of the protocol, so requests from third-party clients are left alone.
 func (b *Bridge) extractToken(f *messages.Frame) error {
 	b.loop.hasToken = b.cfg.OwnClient && tcpext.HasToken(f)
 	if !b.loop.hasToken {
@@ -36,7 +36,7 @@ func (b *Bridge) authorizationOf(f *messages.Frame) (string, error) {
 	switch {
 	case l.hasToken && b.cfg.RejectTokens != nil:
 		return "", rpc.NewStatus(rpc.Unauthenticated, b.cfg.RejectTokens.Error())
-	case l.hasToken: // a token authorizes only this frame, whereas a password can be remembered for the connection
+	case l.hasToken: // use the token for this request only; unlike a password, it never becomes the default
 		return l.bearer, nil
 	case !f.HasCredentials && isLogin:
 		return "", nil

@@ -16,22 +16,22 @@ import (
 type source struct {
 	call       *call // nil if none is open
 	cancelCall context.CancelCauseFunc
-	next       pageStart // is where the next page must start for the open gRPC call to be reused
+	next       pageStart // is where the previous page stopped; a page that starts there can reuse the call
 
-	// searches is true if we search for a filter's matches with a gRPC subscription instead of a read. We do that when
-	// matches are rare, because only a subscription reports how far it has scanned between matches.
+	// searches is true if the gRPC call is a subscription rather than a plain read. We subscribe when a filter rarely
+	// matches. A plain read would stay silent between matches, but a subscription keeps reporting its progress.
 	searches bool
 	// drains is set if we let the server end the call after the last event, instead of canceling it. Proxies log
 	// canceled calls as errors. We do cancel filtered reads, because the server can be slow to end those.
 	drains   bool
 	left     int64    // how many more events the call may deliver
 	previous Position // position of the latest event read from an index, to check the order; initially endOfAll
-	isAtEnd  bool     // is true if the previous page reached the end of $all, so we answer the next with no events
-	logEnd   Position // is the log's last known event when a filtered read began; the next scan can start after it
+	isAtEnd  bool     // is true if we have reached the end of the log, so the next page will be empty
+	logEnd   Position // is the newest log position that we knew of when this filtered read began
 }
 
-// pageStart identifies where a page of a read starts. A page request can reuse an open gRPC call only if its pageStart
-// equals the one saved after the previous page. Other read options are left out, as they never change during a read.
+// pageStart identifies a read and a position in it. We compare two of them to see whether a page request continues
+// where the previous page stopped. Options that never change during a read are left out.
 type pageStart struct {
 	sender
 	command messages.Command
@@ -49,8 +49,8 @@ func (s *source) reset() {
 	*s = source{}
 }
 
-// beginPage decides whether the requested page can reuse the gRPC call that the previous page left open. It closes that
-// call if the page does not continue the same read where it stopped, or if the connection has had a GOAWAY.
+// beginPage closes the gRPC call left open by the previous page, unless this page can continue from it. For that, the
+// page must start where the previous one stopped, and the connection must not be shutting down.
 func (r *request) beginPage(index string, from Position) {
 	c := r.cursor
 	isGone := c.call != nil && c.call.link.isGone()
@@ -71,7 +71,7 @@ type filler struct {
 	options func() (o *readOptions, count int64, err error)
 	// visit handles the reply in request.got. It returns false if the page is complete.
 	visit func() bool
-	// hasMoved reports whether the page has got past its start, so that even a partial page takes the client forward.
+	// hasMoved reports whether we have made any progress on this page. If so, it is worth sending even if incomplete.
 	hasMoved func() bool
 	// timeout is optional. If the page is not complete within this timeout, the call is canceled with errSparse.
 	timeout sparseTimeout
@@ -80,12 +80,12 @@ type filler struct {
 // sparseTimeout limits how long a filtered read may take before we assume that matches are rare, and subscribe instead.
 type sparseTimeout struct {
 	usual time.Duration // is the normal time limit; 0 means no limit
-	// longest replaces the normal time limit while we are in the middle of downloading a large reply. That reply may be
-	// a matching event, and on a slow network it might never arrive within the normal limit.
+	// longest is an extended time limit, which applies while a large reply is still downloading. Otherwise, on a slow
+	// network, we might cancel the download of a large matching event on every attempt.
 	longest time.Duration
 }
 
-// cancelWhenSparse cancels a filtered read that runs too long, as matches are probably rare. stop disarms the timer.
+// cancelWhenSparse starts a timer that cancels a filtered read if it takes too long. Call stop to disarm the timer.
 func (b *Bridge) cancelWhenSparse(ctx context.Context, p sparseTimeout, cancelCall context.CancelCauseFunc) (stop func()) {
 	ctx, cancel := context.WithCancel(ctx)
 	latest, window := time.Now().Add(p.longest), p.usual/3

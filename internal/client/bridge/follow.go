@@ -25,11 +25,11 @@ type feed struct {
 	stream string        // "" for $all
 	index  *rpcpb.Filter // set if the subscription is to a secondary index
 
-	// open subscribes on the database node with a new gRPC call, and waits for the node to accept. The first time, it
-	// also tells our client that it is subscribed. Later calls are reconnects, which the client is not told about.
+	// open starts the subscription's gRPC call, and waits for the server to accept it. It runs again for each
+	// reconnect, but confirms the subscription to the client only the first time.
 	open func(context.Context) (*call, error)
-	// push handles a message from the database node, usually by adding a TCP frame to the output for our client. If it
-	// returns false, we abort the gRPC call with ErrEndedEarly.
+	// push handles one message from the server, usually by forwarding it to the client. It returns false to abort the
+	// gRPC call.
 	push func() bool
 
 	// end is the stream's last event number as far as we know, or a log position for $all. If the subscription goes
@@ -102,7 +102,7 @@ func (r *request) followCall(ctx context.Context, f *feed) (age time.Duration, e
 	defer cancel(nil)
 
 	late := time.AfterFunc(r.cfg.Timeout, func() { cancel(ErrSilent) })
-	// This timer is only for reconnects. The first attempt needs none, because the subscriber has its own timeout.
+	// Disable the timeout if this is the first attempt to subscribe. The client then applies its own timeout.
 	if !r.subscription.confirmed {
 		late.Stop()
 	}
@@ -167,7 +167,7 @@ func (r *request) guard(ctx context.Context, f *feed, c *call) error {
 // hasMissedEvents checks whether a subscription's gRPC call, which has received nothing for a while, is stuck. It
 // returns true if a separate read finds new events in the stream and the call still receives nothing.
 func (r *request) hasMissedEvents(ctx context.Context, f *feed, c *call) bool {
-	// Returning true forces a reconnect. A message in progress would be redelivered, and count against its retry limit.
+	// Don't reconnect while the client is handling a message. The server would resend it, and count a failed attempt.
 	if r.subscription.consumer.keepAlive() {
 		return false
 	}
@@ -181,15 +181,16 @@ func (r *request) hasMissedEvents(ctx context.Context, f *feed, c *call) bool {
 	return true
 }
 
-// endOf fetches the last event number of the subscription's stream, or the last log position for $all, so that the
-// caller can detect new events. For a secondary index, it returns the position of the first new event, if there is one.
+// endOf asks the server how far the subscribed stream has grown, so that the caller can notice new events. The result
+// is the last event number or, for $all, the last log position. For an index, it is that of the first new event, if
+// any.
 func (r *request) endOf(ctx context.Context, f *feed) (end int64, found bool) {
 	ctx, cancel := context.WithTimeout(ctx, r.cfg.Timeout)
 	defer cancel()
 
 	reader := &request{Bridge: r.Bridge, sender: r.sender} // another goroutine may be using r
-	// For a subscription to a secondary index, just look for one event after the last that we know of. That shows
-	// whether there are new events. Fetching the index's last event is slow, as the node sorts all entries to find it.
+	// For a secondary index, fetch the first new event rather than the last. Either one shows that there are new
+	// events, but finding the last is slow, because the server has to sort all entries.
 	if f.index != nil {
 		next, err := reader.nextInIndex(ctx, f.index, f.end.Load())
 		return next, err == nil
@@ -202,8 +203,8 @@ func (r *request) endOf(ctx context.Context, f *feed) (end int64, found bool) {
 	return reader.got.Number, found
 }
 
-// leaveConnection is called after a GOAWAY. It waits for the client to ack its outstanding messages, and then returns
-// errMoved to make the subscription reconnect. It returns nil if ctx is done first.
+// leaveConnection moves a subscription off a connection that the server is closing (HTTP/2 GOAWAY). It first waits for
+// the client to ack its messages. It then returns errMoved, which triggers a reconnect, or nil if ctx is done first.
 func (r *request) leaveConnection(ctx context.Context) error {
 	// Wait before reconnecting. Otherwise, a proxy that answers every gRPC call with GOAWAY would cause a tight loop.
 	if pause.For(ctx, probePause) != nil || r.subscription.consumer.finish(ctx) != nil {

@@ -43,9 +43,9 @@ func (b *Bridge) HasCapacityFor(c messages.Command, limit int) bool {
 	return len(b.subscriptions) < limit
 }
 
-// keepsSubscription reports whether we must avoid sending SubscriptionDropped on our own initiative. Over its TCP
-// protocol, a real server does not end a confirmed subscription to a stream or $all unless asked to. Third-party
-// clients rely on that, and would mistake the message for the reply to an unsubscribe request.
+// keepsSubscription reports whether the client expects this subscription to last until it unsubscribes. Third-party
+// clients do, because a real server never drops an established subscription to a stream or $all. If we sent them
+// SubscriptionDropped, they would mistake it for the reply to an unsubscribe request.
 func (r *request) keepsSubscription() bool {
 	return r.cfg.Foreign != nil && r.subscription.confirmed && r.command != messages.ConnectToPersistentSubscription
 }
@@ -56,12 +56,12 @@ func (r *request) keepsSubscription() bool {
 func (r *request) closeGap(ctx context.Context, stream string, resolve bool, last, next int64) int64 {
 	r.send(r.out)
 	r.out = r.out[:0]
-	// r holds the event after the gap (9 in the example) and has not sent it yet. Reading with r would overwrite it.
+	// Read the missing events with a separate request. r still holds an unsent event, which a read would overwrite.
 	reader := &request{Bridge: r.Bridge, sender: r.sender, id: r.id, subscription: r.subscription}
 	return r.cfg.Foreign.CloseGap(ctx, Reader{reader}, stream, resolve, last, next)
 }
 
-// warn logs a subscription's error if we run as a gateway. Inside eventstore.Client, the client logs the error itself.
+// warn logs a subscription's error, but only for third-party clients. This library's client does its own logging.
 func (b *Bridge) warn(ctx context.Context, message, stream string, err error) {
 	if b.cfg.Foreign != nil {
 		b.cfg.Foreign.Warn(ctx, message, stream, slog.Any("err", err))

@@ -17,8 +17,8 @@ import (
 // errGroupOnAll imitates how a server rejects a persistent subscription to $all over the legacy TCP protocol.
 var errGroupOnAll = rpc.NewStatus(rpc.InvalidArgument, "Persistent subscriptions to $all are only supported over gRPC through gRPC clients")
 
-// isAll reports whether a persistent subscription to the named stream covers the whole log. The server's TCP protocol
-// has no such subscriptions, so "$all" has this meaning only in requests from this library's own client.
+// isAll reports whether the stream name in a persistent subscription request means the whole log. Only this library's
+// client may use "$all" in that way. A real server does not allow it over TCP, so neither do we for other clients.
 func (b *Bridge) isAll(stream string) bool { return b.cfg.OwnClient && stream == "$all" }
 
 func (r *request) changeGroup(ctx context.Context) error {
@@ -57,8 +57,8 @@ func (r *request) changeGroup(ctx context.Context) error {
 		return r.change(ctx, "Create", m.GetEventStreamId(), m.GetSubscriptionGroupName(), change)
 	}
 
-	// An update can set only the consumer strategies in the gRPC enum. Reject others, or the node would use a wrong
-	// one.
+	// Reject a consumer strategy that is missing from the gRPC enum. An update sends only the enum value, not the name,
+	// so the server would silently use a different strategy.
 	if name := settings.GetStrategyName(); name != settings.GetStrategy().String() {
 		text := tcpext.Unsupported.Text("an update with the strategy " + name + "; delete the group and create it again")
 		return r.answerChange(rpc.NewStatus(rpc.InvalidArgument, text))
@@ -143,8 +143,8 @@ func (r *request) change(ctx context.Context, method, stream, group string, m pr
 	return r.answerChange(err)
 }
 
-// answerChange sends the result of creating, updating or deleting a group. The three replies have the same wire format,
-// so we use the create reply's Go type for all. Its AlreadyExists has the same number as DoesNotExist in the other two.
+// answerChange tells the client the result of creating, updating or deleting a consumer group. It always uses the
+// message type of "create", because all three replies are encoded alike.
 func (r *request) answerChange(err error) error {
 	result, reason := pb.CreatePersistentSubscriptionCompleted_Success, ""
 	kind, status := kindOf(err)
@@ -154,11 +154,11 @@ func (r *request) answerChange(err error) error {
 	case err == nil:
 	case kind == denied:
 		result, reason = pb.CreatePersistentSubscriptionCompleted_AccessDenied, status.Message
-	case isAboutExistence:
+	case isAboutExistence: // for an update or a delete, the client decodes this same enum value as DoesNotExist
 		result, reason = pb.CreatePersistentSubscriptionCompleted_AlreadyExists, status.Message
 	case isBrokenOff || mayBeApplied(err):
 		return r.unknownOutcome(status)
-	// The server rejected the change. Here "undecided" is an unhandled exception, its way to report invalid settings.
+	// Report a rejection. Here "undecided" is one too: it is the exception that the server throws for invalid settings.
 	case kind == failed || kind == undecided:
 		result, reason = pb.CreatePersistentSubscriptionCompleted_Fail, cmp.Or(status.Trailer("reason"), status.Message)
 	default:

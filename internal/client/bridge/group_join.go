@@ -47,7 +47,7 @@ func (r *request) joinGroup(ctx context.Context) error {
 			end, _ := r.endOf(ctx, f)
 			f.end.Store(end)
 		} else if last, err := r.lastNumber(ctx, stream); err == nil {
-			// Tell the client the stream's last event number. The field is optional, so a failed lookup is no error.
+			// Include the stream's last event number in the confirmation. It is optional, so we ignore a failed lookup.
 			f.end.Store(last)
 			confirmation.LastEventNumber = &last
 		}
@@ -66,7 +66,7 @@ func (r *request) joinGroup(ctx context.Context) error {
 		}
 		event, link := r.records()
 		r.pushFrame(messages.PersistentSubscriptionStreamEventAppeared, func(b []byte) []byte {
-			if r.got.Event.Retries == 0 && !r.cfg.OwnClient { // match a real server's TCP reply, which omits a zero count
+			if r.got.Event.Retries == 0 && !r.cfg.OwnClient { // leave out a retry count of 0, as a real server does
 				return messages.AppendIndexed(b, 1, event, link)
 			}
 			b = messages.AppendPersistentEvent(b, event, link, r.got.Event.Retries)
@@ -111,8 +111,8 @@ func (r *request) openGroup(ctx context.Context, stream, group string, window in
 	var acks *queue
 	open := func() (*call, error) {
 		acks = newQueue()
-		// Queue the opening message without acks.add, which is meant for acks and marks the queue as busy. Otherwise,
-		// callers that wait for their acks to be sent would also wait for this message.
+		// Put the subscribe request straight into the send buffer. acks.add would count it as an unsent ack, and anyone
+		// who waits for the acks to be sent would then wait for this request too.
 		acks.sending = first
 		return r.awaitConfirmation(r.openTwoWay(ctx, r.sender, serviceGroups+"Read", acks))
 	}

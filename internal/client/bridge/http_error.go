@@ -116,8 +116,8 @@ func errorOfProxy(s *rpc.Status) *httpError {
 		e.status.Message += adviceRoute
 	case s.Code == rpc.Unknown && s.Message == "Payload Too Large":
 		e.kind = tooLarge
-	// Unknown is gRPC's counterpart of HTTP status 500, and may come from a proxy. Report a failure, but do not set
-	// e.untouched, because the request may have reached the node.
+	// The code Unknown is like HTTP 500, and a proxy may have sent it. Report a failure, but don't mark the request as
+	// "not executed". It may have reached the server before the proxy failed.
 	case s.Code == rpc.Unknown && kind == failed:
 		e.kind = failed
 	default:

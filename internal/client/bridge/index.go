@@ -24,8 +24,8 @@ import (
 // indexPage is how many entries of an index a node looks up at a time.
 const indexPage = 2000
 
-// checkIndex returns an error if a secondary index is named and the node is older than 26.1. Such nodes silently omit
-// some or all of an index's events. In 25.1 and 26.0, for example, a read returns only 2,000 of the entries on disk.
+// checkIndex refuses to read a secondary index on servers before 26.1, because they silently omit events. For example,
+// 25.1 and 26.0 return only 2,000 of the entries on disk. An empty name means "no index", and always passes.
 func (b *Bridge) checkIndex(name string) error {
 	if name == "" || b.Since(26, 1, 0) {
 		return nil
@@ -36,9 +36,9 @@ func (b *Bridge) checkIndex(name string) error {
 	if b.cfg.OwnClient {
 		return err
 	}
-	// Returning err would send BadRequest, which a third-party client may read as "this server cannot filter". It would
-	// then filter the events itself, treat an index name such as "$idx-all" as a stream name prefix, and silently find
-	// nothing. So return a gRPC status, which the client sees as a failure.
+	// Give third-party clients a gRPC status, which they see as a plain failure. A bare err would become BadRequest,
+	// which they may read as "this server cannot filter". They would then filter locally, and silently find nothing,
+	// because only the server understands index names.
 	return rpc.NewStatus(rpc.FailedPrecondition, err.Error())
 }
 
@@ -60,8 +60,8 @@ func indexStart(p Position, backward bool) Position {
 	return forServer(p)
 }
 
-// lastOf returns the position of the last event in $all or, if filter is not nil, in the secondary index that the
-// filter must select. If there are no events, it returns (-1, -1), the same value as endOfAll.
+// lastOf returns the position of the last event in the log, or (-1, -1) if there is none. To get the last event of a
+// secondary index instead, pass the filter that selects that index. No other filter is allowed.
 func (r *request) lastOf(ctx context.Context, filter *rpcpb.Filter) (Position, error) {
 	if filter != nil {
 		return r.edgeOf(ctx, filter, true)
@@ -87,8 +87,8 @@ func (r *request) edgeOf(ctx context.Context, filter *rpcpb.Filter, last bool) (
 	return r.firstEvent(ctx, filtered(inAll(from, readFlags{backward: last}), filter), indexPage)
 }
 
-// readIndex fills a page from a secondary index. After compaction has removed events, the node may wrongly claim that
-// there are no more. So we verify that claim by looking up the index's last event, or its first for a backward read.
+// readIndex fills a page with events from a secondary index. If the server says that there are no more, we double-check
+// by looking up the event at the far end of the index. After compaction, the server can report the end too early.
 func (r *request) readIndex(ctx context.Context, p *allPage) error {
 	if err := r.readEventsOfAll(ctx, p, false); err != nil || !p.end {
 		return err

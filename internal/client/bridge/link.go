@@ -24,7 +24,7 @@ type link struct {
 
 	// Only Write uses these fields. net/http calls it from one goroutine at a time.
 	out               frameScanner
-	reset, resetEarly map[uint32]bool // hold canceled HTTP/2 stream IDs; when reset is full, it replaces resetEarly
+	reset, resetEarly map[uint32]bool // are the newer and the older IDs of HTTP/2 streams that we canceled
 }
 
 // HTTP/2 constants from RFC 9113.
@@ -38,8 +38,8 @@ const (
 	frameWindowUpdate = 0x8
 )
 
-// maxResets is how many canceled HTTP/2 streams we remember at least, so that Write can drop WINDOW_UPDATE frames for
-// them. Forgetting older streams is safe, because net/http sends such a frame only right after the cancellation.
+// maxResets is how many canceled HTTP/2 streams we remember, at least. We remember them to drop their late
+// WINDOW_UPDATE frames. Those frames come right after the cancellation, so older streams are safe to forget.
 const maxResets = 1024
 
 func newLink(b *Bridge, nc net.Conn) *link {
@@ -54,14 +54,14 @@ func (l *link) Read(b []byte) (int, error) {
 		isNoError := end > 0 && end <= n && b[end-1] == 0 // RST_STREAM ends with its error code; 0 is NO_ERROR
 		switch {
 		case frameType == frameGoAway && !l.isGone():
-			if l.b.cfg.OwnClient { // the GOAWAY may be from a proxy that is shutting down, so resolve the name again
+			if l.b.cfg.OwnClient { // a proxy may be shutting down, so look up the host name again for the next dial
 				l.b.node.addr.Release()
 			}
 			close(l.gone)
 			l.b.goAways.Add(1)
 			l.b.requestProbe()
-		// The peer has aborted a gRPC call, which may mean that the node is down or was replaced. Request the health
-		// check here, because the goroutine that reads the call sees the error only after all buffered replies.
+		// The other side has aborted a gRPC call, so check whether the server is down or was replaced. Don't leave that
+		// to the call's reader, which sees the error only after it has worked through all buffered replies.
 		case frameType == frameReset && !isNoError:
 			l.b.requestProbe()
 		}
@@ -78,7 +78,7 @@ func (l *link) Read(b []byte) (int, error) {
 // frames are never split.
 func (l *link) Write(b []byte) (int, error) {
 	var kept []byte
-	done := 0 // is how much of b we have already copied to kept, leaving out the dropped frames
+	done := 0 // b[:done] is already handled: either copied to kept, or dropped
 	l.out.scan(b, func(frameType byte, stream uint32, start, end int) {
 		isObsolete := frameType == frameWindowUpdate && (l.reset[stream] || l.resetEarly[stream])
 		switch {
@@ -125,7 +125,7 @@ func (l *link) isGone() bool {
 	}
 }
 
-// failed disconnects our client if err means an unexpected connection loss, one without a GOAWAY. It returns err.
+// failed disconnects the client if err shows that we lost the server connection without warning. It returns err.
 func (l *link) failed(err error) error {
 	switch {
 	case err == nil || l.closed.Load() || l.isGone():

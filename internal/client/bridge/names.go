@@ -16,7 +16,8 @@ import (
 // like "café", the server sends a bare HTTP 500 instead. This file reconstructs the lost error. A failing proxy can
 // send a 500 too, so we always query the server again before we blame the name.
 
-// mayHideError reports whether err may be the HTTP 500 that replaces an error about a non-ASCII stream or group name.
+// mayHideError reports whether err is an HTTP 500 and one of the names is non-ASCII. The server cannot put such a name
+// into a gRPC error, and sends a bare 500 instead. So err may stand for a more specific error.
 func mayHideError(err error, names ...string) bool {
 	e := asHTTPError(err)
 	if e == nil || e.httpStatus != http.StatusInternalServerError {
@@ -37,23 +38,22 @@ func (r *request) checkASCII(ctx context.Context) error {
 	return err
 }
 
-// openAgain retries a call whose HTTP 500 may have come from a proxy. On success, the caller must close the result.
+// openAgain retries a call that got an HTTP 500, to rule out a brief outage. On success, the caller must close it.
 func (r *request) openAgain(ctx context.Context, open func() (*call, error), name string, hidden error) (*call, error) {
 	if err := r.checkASCII(ctx); err != nil {
 		return nil, err
 	}
 	c, err := open()
 	if mayHideError(err, name) {
-		// The server is up, so the repeated HTTP 500 is no outage. The server sends a 500 when it cannot put a
-		// non-ASCII name into an error's gRPC trailer. Return the error that the caller considers most likely to be the
-		// real one.
+		// We got HTTP 500 again although the server is up. So the cause is the non-ASCII name, which the server cannot
+		// put into an error reply. Return the caller's guess at the error that the server meant to send.
 		return nil, hidden
 	}
 	return c, err
 }
 
-// errDeleted reports a hard-deleted stream. The node puts the stream's name in a gRPC trailer, and sends HTTP 500
-// instead if the name is not ASCII. No other read error has that problem, so we map such a 500 to errDeleted.
+// errDeleted is the error for reading a permanently deleted stream. We also use it when a read of a non-ASCII stream
+// name gets HTTP 500. The server cannot put such a name into this error, and no other read error has that problem.
 var errDeleted = rpc.NewStatus(rpc.FailedPrecondition, textDeleted, "exception", "stream-deleted")
 
 // explainDelete works out why a stream could not be deleted. For a non-ASCII name the server sends only HTTP 500, so we
@@ -79,7 +79,7 @@ func (r *request) explainDelete(ctx context.Context, m *pb.DeleteStream, err err
 	return err
 }
 
-// groupExists reports whether a consumer group exists. It first makes a test read, and fails if the server is down.
+// groupExists reports whether a consumer group exists. It returns an error if the server is down.
 func (r *request) groupExists(ctx context.Context, stream, group string) (bool, error) {
 	if err := r.checkASCII(ctx); err != nil {
 		return false, err
@@ -100,7 +100,8 @@ var (
 		"exception", exceptionGroupFull)
 )
 
-// explainChange guesses the error behind an HTTP 500 from changing a group, by looking up whether the group exists.
+// explainChange works out why creating, updating or deleting a consumer group failed with a bare HTTP 500. It guesses
+// the real error from whether the group exists.
 func (r *request) explainChange(ctx context.Context, stream, group string, err error) error {
 	exists, infoErr := r.groupExists(ctx, stream, group)
 	switch creating := r.command == messages.CreatePersistentSubscription; {
@@ -115,16 +116,16 @@ func (r *request) explainChange(ctx context.Context, stream, group string, err e
 		err.Error()+"; the server cannot send its reason for a non-ASCII name, so check the settings")
 }
 
-// explainJoin retries joining a consumer group after an HTTP 500, which may have come from a proxy. If that works, the
-// caller must close the call. After a second 500, it guesses the error that the server could not send.
+// explainJoin handles a bare HTTP 500 from joining a consumer group. It retries once, in case a proxy had a brief
+// outage. If the 500 repeats, it returns its best guess at the real error. On success, the caller must close the call.
 func (r *request) explainJoin(ctx context.Context, stream, group string, open func() (*call, error)) (*call, error) {
 	exists, err := r.groupExists(ctx, stream, group)
 	if kind, _ := kindOf(err); err != nil && kind != denied {
 		return nil, err
 	}
 
-	// Two join errors can turn into an HTTP 500: the group does not exist, or it has its maximum number of consumers.
-	hidden := errNoGroup // this is the likelier error, so we also guess it if we were not allowed to look up the group
+	// Guess which error the HTTP 500 stands for. There are only two candidates: the group is missing, or it is full.
+	hidden := errNoGroup // "missing" is more common, so it is also our guess if the lookup was denied
 	if exists {
 		hidden = errGroupFull
 	}

@@ -13,34 +13,33 @@ import (
 // A long read is fetched in pages, and a proxy may switch to another database between two of them. This file detects
 // such a switch, so that one read does not mix events from both databases.
 
-// pageProof holds the facts from which we decide whether a page may come from another database than the previous page.
+// pageProof is our evidence on whether two consecutive pages of a read came from the same database.
 type pageProof struct {
 	hasNewCall bool // we opened a gRPC Read call for this page, which may have reached another server
-	overlaps   bool // is true if the newest call also returned the previous page's last event, so the logs match
+	overlaps   bool // this page's gRPC call returned the previous page's last event too, with the same ID
 	isLastPage bool // the page reaches the end of the stream or the log
 }
 
-// isEnough reports whether we can trust that a proxy has not switched us to another database since the previous page.
-// If not, the page must wait for a health check, which detects a switch. Keep all rules for that decision here.
+// isEnough reports whether we can trust that this page came from the same database as the previous one. A proxy may
+// have switched databases in between. If in doubt, the caller waits for a health check. Keep all such rules here.
 func (p pageProof) isEnough(part tcpext.Part) bool {
-	// All multi-page reads set OmitLast except those of Client.Pager, which needs the stream's last event number.
+	// Recognize a request from Client.Pager: it is the only multi-page reader that does not set OmitLast.
 	isOfPager := !part.OmitLast
 	switch {
 	case !part.Continues:
 		return true
-	// A caller of Client.Pager may subscribe after the last page, and must not get events from a different database. So
-	// before we send the last page, we always wait for a health check to confirm that the server is still the same.
+	// Always require a health check for a Pager's last page. The application may go on to subscribe from there, and
+	// must not end up mixing events from two databases.
 	case isOfPager && p.isLastPage:
 		return false
 	}
 	return !p.hasNewCall || p.overlaps
 }
 
-// confirmNode keeps a multi-page read from mixing events of two databases. Call it before giving the client a page.
+// confirmNode makes sure that this page comes from the same database as the earlier pages. Call it before sending.
 //
-// A proxy can route any new gRPC call to a different server. So if this page needed a new call, confirmNode starts a
-// health check, which fails if the server has changed. It waits for the result unless pageProof.isEnough finds other
-// evidence, such as that the new call also returned the previous page's last event unchanged.
+// A proxy can route each new gRPC call to a different server. So a page that needed a new call triggers a health check,
+// which detects a changed server. We skip waiting for the result if we already have enough other evidence.
 func (r *request) confirmNode(ctx context.Context) error {
 	if r.part.Continues && r.proof.hasNewCall {
 		r.cursor.probe = r.health.askForProbe()
@@ -51,26 +50,26 @@ func (r *request) confirmNode(ctx context.Context) error {
 	return r.health.waitForAnswer(ctx, r.cursor.probe)
 }
 
-// recordOverlap records whether the event just received has the ID of the previous page's last event. If so, we trust
-// that the new gRPC call reads the same log up to there, even if a proxy has routed it to another server.
+// recordOverlap records whether the event just received is the one that ended the previous page. We reread that event
+// on purpose. If its ID is unchanged, we trust that the log is the same up to there, even if a proxy switched servers.
 func (r *request) recordOverlap() {
 	r.proof.overlaps = r.part.PreviousID != uuid.Nil && r.part.PreviousID == historyID(&r.got.Event)
 }
 
-// recordPageEvent saves the ID of the event just added to the page. The next page may reread that event and compare
-// IDs, to verify that it comes from the same database. size is the encoded size of the event and of any link to it.
+// recordPageEvent saves the ID of the latest event on this page. The next page can reread that event, to check that it
+// still talks to the same database. size is the number of bytes that rereading it would download.
 func (r *request) recordPageEvent(size int) {
 	r.lastID = historyID(&r.got.Event)
-	// Do not make the next page reread a large event just to compare its ID, which can be slow. Without an ID, that
-	// page verifies that the database is the same by waiting for a health check instead.
+	// Save no ID for a large event, because rereading it would be slow. The next page then relies on a health check to
+	// confirm that the database is the same.
 	if size >= fingerprint.LargeRecord {
 		r.lastID = uuid.Nil
 	}
 }
 
-// historyID returns the ID that we compare to tell whether two servers hold the same event. For a link (an event that
-// points to another), it prefers the ID of the target, if the server sent the target. A link's own ID may be derived
-// from just its event number, so links to different events can have the same ID on two servers.
+// historyID returns the ID by which we check that two servers hold the same event. A link is an event that points to
+// another event. For a link, we use the ID of its target if we have it. The link's own ID is weak evidence, because it
+// may be derived from just its event number.
 func historyID(e *rpc.Event) uuid.UUID {
 	if e.HasEvent {
 		return e.Event.ID

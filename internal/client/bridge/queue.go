@@ -56,7 +56,7 @@ func (q *queue) Read(b []byte) (int, error) {
 		q.mu.Lock()
 		q.sending, q.added = q.added, emptied(q.sending, maxKept)
 		q.sent = 0
-		if len(q.sending) == 0 && q.busy { // net/http reads more only after it has written all earlier requests
+		if len(q.sending) == 0 && q.busy { // net/http is asking for more, so it has written all that we gave it
 			q.busy = false
 			q.idleAt = time.Now()
 		}
@@ -83,7 +83,7 @@ func (q *queue) Read(b []byte) (int, error) {
 	return n, nil
 }
 
-// lastRead returns when net/http last read request bytes from the queue, or the zero time if it never has.
+// lastRead returns when net/http last took data from the queue to send it, or the zero time if it never has.
 func (q *queue) lastRead() time.Time {
 	q.mu.Lock()
 	defer q.mu.Unlock()

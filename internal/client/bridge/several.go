@@ -18,10 +18,10 @@ import (
 	"github.com/goeventstore/eventstore/messages"
 )
 
-// leadership caches what we check before an atomic multi-stream append: whether the node is leader, and its features.
+// leadership caches whether the server is the cluster's leader, and which kinds of multi-stream append it supports.
 type leadership struct {
 	checked   atomic.Bool                     // the node was the leader when it was last asked
-	rejection atomic.Pointer[rpc.Status]      // is a "not leader" error that we still have to pass on, or nil
+	rejection atomic.Pointer[rpc.Status]      // is the server's last "not leader" error, saved for the next append
 	features  atomic.Pointer[severalFeatures] // never nil after connect
 }
 
@@ -40,7 +40,7 @@ func (r *request) appendStreams(ctx context.Context) error {
 		return err
 	}
 	r.leads.features.Store(severalFeaturesOf(&features))
-	r.leads.checked.Store(false) // the features may have changed because of an upgrade, which can change the leader too
+	r.leads.checked.Store(false) // this may be a different server now, so forget that it was the leader
 	return r.sendSeveral(ctx)
 }
 
@@ -102,7 +102,7 @@ func (r *request) answerFailed(err error) error {
 	}
 
 	switch name := reason.GetReason(); {
-	case name == "STREAM_ALREADY_IN_APPEND_SESSION": // drop the gRPC status code, or the client would retry in vain
+	case name == "STREAM_ALREADY_IN_APPEND_SESSION": // retrying cannot help, so return a plain, non-retryable error
 		return errors.New(s.Message)
 	case name == "APPEND_CONSISTENCY_VIOLATION":
 		return r.answerSeveral(messages.WrongExpectedVersion, detailOf(s, "AppendConsistencyViolationErrorDetails"))
@@ -121,14 +121,13 @@ func (r *request) answerFailed(err error) error {
 		r.leads.rejection.Store(rpc.NewStatus(rpc.NotFound, s.Message, "exception", "not-leader",
 			"leader-endpoint-host", other.GetLeader().GetHost(),
 			"leader-endpoint-port", strconv.Itoa(int(other.GetLeader().GetPort()))))
-	// Report a permanent error. The timeout reply below would make the client retry, and it might fail like this
-	// forever.
+	// Report an internal server error as permanent. Otherwise the client would retry, and might do so forever.
 	case kind == failed || servertext.IsUnhandledException(s.Message):
 		return r.answerSeveral(tcpext.Malfunction, []byte(s.Message))
 	}
 
-	// The append may have been stored, so reply with CommitTimeout, the TCP protocol's "outcome unknown". That includes
-	// "not leader" errors, because we have not verified that a multi-stream append stores nothing in that case.
+	// We cannot tell whether the events were stored, and CommitTimeout is the reply that says so. Even "not leader"
+	// gets this reply, because we have not verified that the server stores nothing in that case.
 	r.leads.checked.Store(false)
 	return r.answerSeveral(messages.CommitTimeout, []byte(tcpext.CallEnded.Text(s.Message)))
 }

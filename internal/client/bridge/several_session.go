@@ -144,13 +144,13 @@ func sessionConflict(reason string, s *rpc.Status) *rpcpb.FailedChecks {
 	switch {
 	case reason == "STREAM_REVISION_CONFLICT":
 		err = proto.Unmarshal(detailOf(s, "StreamRevisionConflictErrorDetails"), conflict)
-	case reason == "STREAM_TOMBSTONED": // also sent for a soft-deleted stream if the append requires it to exist
+	case reason == "STREAM_TOMBSTONED": // the stream is hard-deleted, or soft-deleted but required to exist
 		err = proto.Unmarshal(detailOf(s, "StreamTombstonedErrorDetails"), conflict)
 		conflict.Expected = expectAny
 		conflict.Actual = hardDeleted
 	case reason == "SERVER_MALFUNCTION" && servertext.IsUnmappedConflict(s.Message):
-		// The server reports an internal error if an append mixes already stored events with new ones. That is really a
-		// version conflict, but the server fails to build its usual conflict error because it lacks a stream name.
+		// Treat this internal error as a version conflict. It occurs when an append mixes new events with already
+		// stored ones. The server detects the conflict, but then fails while it builds the error message.
 	default:
 		return nil
 	}

@@ -26,7 +26,7 @@ const (
 	undecided             // the node may have carried out the request
 	unauthenticated
 	denied    // the node has denied access
-	forbidden // a proxy has denied access; unlike with denied, the user may well have permission for the stream
+	forbidden // a proxy, rather than the database server, has denied access
 	deleted   // the stream is hard-deleted
 	notLeader
 	notReady
@@ -120,7 +120,7 @@ func rejectionOf(err error) messages.Request {
 		if kind == notReady || isUnavailable {
 			m.Reason = pb.NotHandled_NotReady.Enum()
 		}
-		// Put the error text in AdditionalInfo. The field normally holds a leader's address, which this reply lacks.
+		// Pass the error text along in AdditionalInfo. Only "not leader" replies use that field, so it is free here.
 		if kind == undecided || asHTTPError(err) != nil {
 			m.AdditionalInfo = []byte(s.Message)
 		}

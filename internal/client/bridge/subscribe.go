@@ -45,7 +45,8 @@ func (r *request) startSubscription(serve func(*request, context.Context) error)
 	r.goroutines.Go(func() {
 		err := serve(r, ctx)
 		cancel()
-		if s.joined.Load() && s.leaving.Load() { // the node does not confirm that a consumer has left, so give it time
+		// After leaving a consumer group, give the server time to remove us from it. It sends no confirmation.
+		if s.joined.Load() && s.leaving.Load() {
 			_ = pause.For(r.ctx, ackTime) //nolint:contextcheck // ctx has ended
 		}
 		close(s.done)
@@ -66,7 +67,9 @@ func (r *request) startSubscription(serve func(*request, context.Context) error)
 
 // endSubscription tells the client that its subscription has stopped, with SubscriptionDropped or with an error reply.
 func (r *request) endSubscription(err error) {
-	reason := pb.SubscriptionDropped_Unsubscribed // is also used for failures; our client resubscribes if it did not ask
+	// Use the reason "unsubscribed" unless a better one applies, even after a failure. This library's client knows
+	// whether it asked to unsubscribe, and resubscribes if it did not.
+	reason := pb.SubscriptionDropped_Unsubscribed
 	kind, status := kindOf(err)
 	isGroupMissing := status != nil && status.Trailer("exception") == exceptionNoGroup
 	switch {
@@ -75,8 +78,8 @@ func (r *request) endSubscription(err error) {
 		reason = pb.SubscriptionDropped_AccessDenied
 	case r.keepsSubscription():
 		if kind != unauthenticated {
-			// For a temporary error, reject would tell the client to retry, which a subscribed client does not expect.
-			// Converting err makes reject send BadRequest instead. Authentication errors need no conversion.
+			// Turn err into a permanent error. A temporary one would be sent as "retry your request", which a client
+			// does not expect once it is subscribed.
 			err = tcpext.SubscriptionFailed.Errorf("%v", err)
 		}
 		r.reject(r.id, err)
@@ -95,7 +98,7 @@ func (r *request) endSubscription(err error) {
 	}
 
 	var m pb.SubscriptionDropped
-	if reason != m.GetReason() { // omit the field if it has its default value, as a real server does
+	if reason != m.GetReason() { // m is still empty, so this omits a default reason, as a real server does
 		m.Reason = &reason
 	}
 	_ = r.answer(messages.SubscriptionDropped, &m)
@@ -122,9 +125,8 @@ func (b *Bridge) unsubscribe(f *messages.Frame) error {
 			defer cancel()
 
 			written, _ := s.consumer.requests().flush(ctx) // if acks are lost, the node delivers the events again
-			// Canceling the gRPC call makes the node drop any acks that it has not read. So first make another call,
-			// whose reply shows that the network is not stalled with our acks in it. Then give the node time to read
-			// them.
+			// Let the server read our last acks before we cancel the subscription, or it would drop them. First make a
+			// cheap call, whose reply shows that the network is not stalled. Then wait a little longer.
 			if !written.IsZero() {
 				short, stop := context.WithTimeout(ctx, 10*ackTime) // do not keep an unsubscribing client waiting long
 				defer stop()
@@ -229,9 +231,8 @@ func (r *request) subscribe(ctx context.Context) error {
 		return tcpext.NoIndex.Errorf("%q", indexName)
 	case kind == failed && !r.cfg.OwnClient && asHTTPError(err) == nil && indexName != "":
 		r.warn(ctx, "subscription refused", "", err) // log the reason, because the reply has no field for it
-		// Reply NotFound. BadRequest could make a third-party client think that the server cannot filter, and filter
-		// the events itself. It would silently match nothing, because the filter is really the name of a server-side
-		// index.
+		// Reply "not found" rather than BadRequest, which a third-party client may read as "this server cannot filter".
+		// It would then filter locally, and silently find nothing, because only the server understands index names.
 		return errNoIndex
 	}
 	return err
@@ -279,11 +280,11 @@ func (r *request) subscribeToStream(ctx context.Context, stream string, resolve 
 	}
 
 	err := r.follow(ctx, f)
-	// Detect a deleted stream by the last event number that we received, not by err. If the stream's name is not ASCII,
-	// the node aborts the gRPC call without giving a reason, so err does not mention the deletion.
+	// Check whether the last event was the special one that marks the stream as deleted. We cannot rely on err for
+	// that: if the stream's name is non-ASCII, the server aborts the call without giving a reason.
 	if last == messages.DeletedNumber {
-		// The stream was deleted, and the client has already been told so. Clients written with other libraries
-		// do not expect the server to end a subscription, so wait for them to unsubscribe.
+		// Wait for a third-party client to unsubscribe, because it does not expect the server to end a subscription. It
+		// already knows that the stream was deleted.
 		if r.keepsSubscription() {
 			<-ctx.Done()
 		}
@@ -361,13 +362,14 @@ func (r *request) subscribeToAll(ctx context.Context, resolve bool, filter *rpcp
 				break
 			}
 			next = after
-			// Equal commit and prepare offsets mean that the checkpoint is the position of an actual event.
+			// The checkpoint points to an actual event if its two log offsets are equal. Otherwise it only shows
+			// progress.
 			isEvent := got.Commit == got.Prepare
 			if isEvent {
 				f.end.Store(got.Commit)
 			}
-			// While scanning old events, the server sends checkpoints with a prepare offset of 0, which no event has
-			// there. Third-party clients would not understand those, so only this library's client gets them.
+			// Forward a checkpoint that points to no event only to this library's client. The server sends those while
+			// it scans old events, and third-party clients would not understand them.
 			if isEvent || r.cfg.OwnClient {
 				r.pushFrame(messages.CheckpointReached, func(b []byte) []byte {
 					return wire.AppendInt(wire.AppendInt(b, 1, got.Commit), 2, got.Prepare)
@@ -380,8 +382,8 @@ func (r *request) subscribeToAll(ctx context.Context, resolve bool, filter *rpcp
 	return r.follow(ctx, f)
 }
 
-// startOfSubscription returns the log position after which to subscribe to $all. A new subscription starts after the
-// newest event that a read would return now. An interrupted one resumes where it left off.
+// startOfSubscription returns the log position after which a subscription to the whole log should start. For a new
+// subscription, that is the newest readable event. After a reconnect, it is where the subscription left off.
 func (r *request) startOfSubscription(ctx context.Context, f *feed, next Position) (start, logEnd Position, err error) {
 	ctx, cancel := context.WithTimeout(ctx, r.cfg.Timeout)
 	defer cancel()
@@ -391,12 +393,12 @@ func (r *request) startOfSubscription(ctx context.Context, f *feed, next Positio
 		return start, endOfAll, err
 	}
 
-	// A secondary index can lag behind the log, so start after its last event, not the log's. Otherwise the events in
-	// between would be lost: a read of the index does not return them yet, and the subscription would start after them.
+	// Start after the last event. If we subscribe to an index, use the last event of the index, which may lag behind
+	// the log. Say the index is at 90 and the log at 100. Starting at 100 would lose the events in between.
 	start, err = r.lastOf(ctx, f.index)
 	if err != nil || f.index == nil {
 		return start, start, err
 	}
-	logEnd, err = r.lastOf(ctx, nil) // the subscription's confirmation reports the end of the whole log
+	logEnd, err = r.lastOf(ctx, nil) // also fetch the end of the whole log, which we must report to the client
 	return start, logEnd, err
 }

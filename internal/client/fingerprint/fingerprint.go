@@ -37,7 +37,8 @@ func (m *Fingerprint[C]) IsZero() bool { return m.ID == uuid.Nil }
 // SetTarget records the ID of a link's target, and sets IsLarge if the target's size is at least LargeRecord. link is
 // the data of the link. It does nothing for a link to a negative event number.
 func (m *Fingerprint[C]) SetTarget(link []byte, id uuid.UUID, size int) {
-	// A link to event number -1 means "the stream's latest event". Its target changes over time, so do not record it.
+	// Ignore a link (a pointer to another event) whose event number is negative. -1 means "the latest event", so what
+	// it points to keeps changing.
 	if bytes.HasPrefix(bytes.TrimSpace(link), []byte("-")) {
 		return
 	}

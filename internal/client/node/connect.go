@@ -35,7 +35,7 @@ func (d *Dialer) Connect(ctx context.Context) (c *Conn, attempts int, err error)
 		hasTimeLeft := ctx.Err() == nil && time.Now().Before(deadline)
 		if hasTimeLeft {
 			failures.set(addr, err)
-		} else { // time is up: append to failures, because set would overwrite this address's more useful earlier error
+		} else { // add the timeout, but don't let it replace an earlier, more useful error for this address
 			failures = append(failures, failure{addr, err})
 		}
 

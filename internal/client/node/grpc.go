@@ -31,7 +31,8 @@ func (d *Dialer) dialThroughBridge(c *Conn, dial dialFunc, to string, config *tl
 			cfg.Token = d.token
 		}
 		if config == nil {
-			cfg.RejectTokens = secure.CheckPlainToken(to) // check the address that we dial, not the advertised one
+			// Without TLS, allow bearer tokens only if the address that we really dial is on this machine.
+			cfg.RejectTokens = secure.CheckPlainToken(to)
 		}
 
 		b, err := bridge.Dial(ctx, cfg)
@@ -55,8 +56,8 @@ func (d *Dialer) dialThroughBridge(c *Conn, dial dialFunc, to string, config *tl
 // node can store only a part of an append when its leader fails.
 func (d *Dialer) MayStorePartialAppends() bool { return d.hasSeenOldNode.Load() }
 
-// token asks the application's callback for a bearer token. The callback may call Close, which waits for all our
-// goroutines. To avoid that deadlock, Workers.Call tells Close not to wait for this goroutine during the callback.
+// token gets a bearer token from the user's callback. Workers.Call stops Client.Close from waiting for this goroutine
+// meanwhile. Otherwise a callback that closes the client would wait for itself forever.
 func (d *Dialer) token(ctx context.Context) (token string, err error) {
 	d.Workers.Call(func() { token, err = d.Token(ctx) })
 	return token, err

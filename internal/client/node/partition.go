@@ -16,8 +16,8 @@ import (
 // we detect a partition from the member lists of the other nodes.
 
 const (
-	// partitionCheckInterval is how often a client asks the cluster whether its node has been cut off. A client of the
-	// leader rarely needs to, because a leader that is cut off steps down, and says so when we next check its role.
+	// partitionCheckInterval is how often a client checks whether its node has lost contact with the rest of the
+	// cluster. This matters mostly for followers. An isolated leader steps down, and tells us so when we next poll it.
 	partitionCheckInterval = 20 * time.Second
 	// partitionConfirmation is how long a node must look partitioned before the client leaves it. Each follower looks
 	// that way for a moment after an election, or when it has missed one round of gossip.
@@ -52,9 +52,9 @@ func (d *Dialer) leaveIfPartitioned(ctx context.Context, c *Conn) {
 	c.postHint(hint{})
 }
 
-// leaveIfDeposed makes the client leave a former leader that is cut off from its cluster, where subscriptions would get
-// neither events nor an error. Normally we ask the node itself whether it is still the leader. If our credentials do
-// not permit that, this function looks in the cluster's member list instead.
+// leaveIfDeposed looks for another node if ours has lost both its leadership and its contact with the cluster.
+// Otherwise our subscriptions would silently stop getting events. It checks the cluster's member list, so it works even
+// if our user is not allowed to ask the node itself.
 func (d *Dialer) leaveIfDeposed(ctx context.Context, c *Conn) {
 	gossip, canDetect := d.members.(partitionDetector)
 	if !canDetect {
@@ -77,8 +77,8 @@ func isNodeOf(c *Conn, m cluster.Member) bool {
 	return slices.Contains([]string{m.TCP, m.Secure, m.HTTP}, c.Addr())
 }
 
-// dropFormerLeader closes c and returns nil if our cluster lists the node at c's address as dead, or if ctx is done.
-// A redirect can name a dead leader, and whatever now answers at that address may belong to another cluster.
+// dropFormerLeader returns c, unless the cluster says that c's node is dead, or ctx is done. Then it closes c and
+// returns nil. A dead node cannot answer, so we may have reached a server of another cluster that now has its address.
 func (d *Dialer) dropFormerLeader(ctx context.Context, c *Conn) *Conn {
 	gossip, canDetect := d.members.(partitionDetector)
 	if c == nil || !canDetect {
@@ -87,9 +87,10 @@ func (d *Dialer) dropFormerLeader(ctx context.Context, c *Conn) *Conn {
 
 	limited, cancel := context.WithTimeout(ctx, d.GossipTimeout)
 	defer cancel()
-	members, _ := gossip.Members(limited) // on failure the list is empty, so we keep c, our only way to the leader
+	members, _ := gossip.Members(limited) // on error the list is empty, so the node is presumed alive
 	isDead := slices.ContainsFunc(members, func(m cluster.Member) bool { return !m.Alive && isNodeOf(c, m) })
-	if isDead { // ask again who leads: the list may come from a partitioned follower, which thinks all others are dead
+	// Double-check by asking who leads. The list may come from an isolated node, which sees all others as dead.
+	if isDead {
 		leader, _ := d.members.Leader(ctx)
 		isDead = leader != c.Addr()
 	}

@@ -21,8 +21,8 @@ var (
 	ErrServerReadOnly   = errors.New("the node is read-only")
 )
 
-// errNoAnswer reports a gRPC call that timed out, as when packets are dropped. Our gRPC adapter passes a timeout on as
-// a TooBusy reply. It adds a message, which a real server never does, so that NotHandledError can tell the two apart.
+// errNoAnswer is the error for a gRPC call that timed out, say because packets were dropped. It wraps ErrBusy, because
+// our gRPC adapter reports a timeout as a "too busy" reply.
 var errNoAnswer = fmt.Errorf("the call got no answer from the server, because the network has failed or %w", ErrBusy)
 
 // NotHandledError returns the error for the body of the reply NotHandled.
@@ -37,6 +37,7 @@ func NotHandledError(body []byte) error {
 	case pb.NotHandled_NotReady:
 		return withReason(ErrNotReady, info)
 	case pb.NotHandled_TooBusy:
+		// A real server never adds a message to this reply. Our gRPC adapter adds one when it reports a timeout.
 		if len(info) > 0 {
 			return withReason(errNoAnswer, info)
 		}

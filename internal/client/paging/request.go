@@ -23,8 +23,8 @@ type Location struct {
 	Count           int32      // the size of a page that stands alone; 0 lets the Reader decide
 }
 
-// plan describes a page before it is requested. count is the number of events to ask for. The other fields are bytes
-// reserved from two client-wide limits: memory for prefetched or enlarged pages, and window for replies in transit.
+// plan is the size of a page that we are about to request. count is in events. memory is the bytes that it counts
+// against the client's limit on buffered data, and window against the limit on data in flight.
 type plan struct{ count, memory, window int64 }
 
 // request is the request for one page. While it is in flight, only the transport may modify it, by calling Shrink.
@@ -37,8 +37,9 @@ type request struct {
 
 	stream messages.StreamRead // the message to send when reading a single stream
 	all    messages.AllRead    // the protocol message, if this request reads $all
-	paged  tcpext.PageRequest  // wraps either message above for gRPC, so that several pages can share one RPC
-	size   *int32              // points to the Count field of the stream or all message, so a retry can lower it
+	// paged is the message to send over gRPC. It wraps stream or all, and lets the pages of one read share one call.
+	paged tcpext.PageRequest
+	size  *int32 // points to the Count field of stream or all, so that a retry can request fewer events
 
 	isChosen  bool // the caller chose the page size, rather than the Reader
 	hasShrunk bool
@@ -143,11 +144,11 @@ func (q *request) Shrink(cause error, connection int64) bool {
 func (q *request) toleratedFailures(isLost bool) int {
 	switch {
 	case isLost && q.at.Count > 0 && q.window == 0:
-		// The connection was lost, but this page's size is probably not to blame, so allow many retries. A page with a
-		// window of 0 is usually small, or is read over gRPC, where large replies don't cause disconnects.
+		// Keep the page size for many retries, because it probably did not cause the disconnect. A window of 0 usually
+		// means a small reply or gRPC, and only large TCP replies make a server disconnect.
 		return 7
 	case q.isChosen:
-		return 1 // the caller may rely on the page size that it chose, so retry once before we shrink the page
+		return 1 // the caller chose this page size, so give it a second chance
 	}
 	return 0
 }

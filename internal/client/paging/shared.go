@@ -21,8 +21,8 @@ type Shared struct {
 	shrunk   shrunk
 }
 
-// shrunk holds a temporary cap on the events per page, for all reads whose caller did not choose a page size. We set it
-// when a reply was so large that the server dropped the connection, so that other reads do not cause the same.
+// shrunk is a temporary limit on the events per page, set after an oversized reply made the server disconnect. It
+// applies to the client's other reads too, so that they do not cause another disconnect.
 type shrunk struct {
 	count int64
 	at    time.Time
@@ -48,16 +48,17 @@ type pageStats struct {
 type loss struct {
 	connection int64
 	at         time.Time
-	eventCost  int64 // is the fewest bytes that we assume per event, until lossTime has passed
+	// eventCost is the least size in bytes that we assume per event after the loss, so that we request fewer events.
+	eventCost int64
 }
 
 const (
-	memoryBudget = 32 << 20 // limits the bytes that one client spends on prefetching and on enlarged pages
+	memoryBudget = 32 << 20 // bytes that one client may use for prefetched pages and larger-than-usual pages
 	maxKinds     = 1000     // caps the entries of Shared.kinds, which is cleared when it is full
 
-	// To limit the bytes in flight, we must guess the size of events before we request them. We assume at least
-	// minEventCost bytes each. A lost connection may mean that the replies were larger, so each loss raises this
-	// minimum, up to maxEventCost. After lossTime without a loss, we go back to minEventCost.
+	// minEventCost is the least size in bytes that we assume for an event when we decide how many to request. Servers
+	// disconnect if replies are too large, so each disconnect raises our assumption, up to maxEventCost. It drops back
+	// after lossTime without a disconnect.
 	minEventCost = 4 << 10
 	maxEventCost = 256 << 10
 	lossTime     = 10 * time.Minute
@@ -76,8 +77,8 @@ func (s *Shared) takeMemory(n int64) bool {
 	return false
 }
 
-// eventCost returns how many bytes a request must reserve per event under the limit on bytes in flight. eventBytes is
-// the expected size of an event. The result is 0 over gRPC, which has no such limit.
+// eventCost returns a cautious estimate of an event's size in bytes, at least eventBytes. We use it to limit how much
+// data we request at once over TCP. gRPC needs no such limit, so there it returns 0.
 func (s *Shared) eventCost(eventBytes int64) int64 {
 	if s.t.Protocol().Cursors {
 		return 0
@@ -94,8 +95,8 @@ func (l *loss) currentCost() int64 {
 	return l.eventCost
 }
 
-// recordLoss handles a lost connection. A server disconnects when its replies are too large, so we assume larger events
-// for a while and request fewer. Several reads may report the same connection, but it counts only once.
+// recordLoss makes all reads request fewer events for a while, because large replies may have caused a disconnect. It
+// does so by raising the assumed size of an event, once per lost connection.
 func (s *Shared) recordLoss(connection int64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -104,11 +105,12 @@ func (s *Shared) recordLoss(connection int64) {
 	}
 }
 
-// recordShrunk is called when a read shrinks its page after a disconnect. It may briefly cap other reads' pages too.
+// recordShrunk records that a disconnect made one read cut its page to count events. Other reads may then do so too.
 func (s *Shared) recordShrunk(count int64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	// A page this small suggests that its events are huge. For other events, the limit on bytes in flight is enough.
+	// Limit the other reads only if count is tiny, which suggests huge events. Smaller events need no extra limit,
+	// because we already cap the bytes that we request at once.
 	if count < transport.PageWindow/maxEventCost {
 		s.shrunk = shrunk{min(count, s.shrunk.limit()), time.Now()}
 	}

@@ -25,10 +25,10 @@ func isDotNetFormat(s string) bool {
 // either supply the address or credentials, or are accepted and ignored.
 type netKey struct {
 	name  string
-	key   string                         // is the name of the matching option in our connection strings
+	key   string                         // our name for the same option
 	value func(v string) (string, error) // converts the value to our format; an empty result selects our default
 	check func(v string) error           // for an option that we accept but ignore: rejects invalid values
-	note  string                         // says why we ignore the option, as in docs/appendix/client-mappings.md
+	note  string                         // why we ignore the option; see also docs/appendix/client-mappings.md
 }
 
 var netKeys = []netKey{

@@ -20,7 +20,7 @@ type async struct {
 const (
 	claimed   uint32 = 1 << iota // a goroutine has won the right to complete the call
 	completed                    // the result has been written
-	awaited                      // a goroutine waits on Call.done; we send on that channel only if this is set
+	awaited                      // a goroutine is waiting for the result, and must be woken
 )
 
 func (a *async) reset() {
@@ -78,7 +78,8 @@ func (c *Call) Discard() {
 func (c *Call) outcome() <-chan struct{} {
 	previous := c.async.state.Or(awaited)
 	if previous == claimed|completed {
-		c.async.state.Store(claimed | completed) // undo the Or; this is safe, as a finished call has no other writer
+		// The call has already completed, so clear the awaited bit again. No other goroutine writes the state now.
+		c.async.state.Store(claimed | completed)
 		return closedChannel
 	}
 	return c.done

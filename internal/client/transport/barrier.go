@@ -30,8 +30,8 @@ func (c *Call) waitForEarlierAppends(ctx context.Context) error {
 
 	switch c.request.Command() {
 	case messages.Ping:
-		// A ping must reach the server after all earlier appends, as Ping promises. TCP keeps requests in order, so we
-		// wait only until the appends are sent. gRPC does not, so there we wait for their replies.
+		// Wait for earlier appends, because Ping promises not to overtake them. Over TCP, it is enough that they were
+		// sent. gRPC can reorder requests, so there we wait for their replies.
 		return c.t.streams.waitFor(ctx, "", c.t.Protocol().Ordered)
 	case messages.DeleteStream, messages.TransactionCommit, messages.WriteEvents:
 		return c.t.WaitForAppends(ctx, cmp.Or(c.Stream, messages.StreamOf(c.request)))
@@ -45,10 +45,10 @@ func (t *Transport) WaitForAppends(ctx context.Context, stream string) error {
 	return t.streams.waitFor(ctx, queueName(stream), false)
 }
 
-// waitFor blocks until the appends that are now queued for a stream have completed. An empty name means all streams. If
-// sentOnly is true, an append need only have been sent, unless we expect that we may have to resend it.
+// waitFor blocks until the appends now queued for the named stream, or for all streams if name is "", have completed.
+// With sentOnly, it waits only until they are sent, except for appends that may well need a resend.
 //
-// While the client is disconnected, waitFor fails if Config.FailFast is set or Config.MaxWaiting calls already wait.
+// Without a connection, it may fail instead of waiting, as Config.FailFast and Config.MaxWaiting dictate.
 func (s *streams) waitFor(ctx context.Context, name string, sentOnly bool) error {
 	t := s.t
 	last := t.sequence.Load()
@@ -85,8 +85,8 @@ func (s *streams) waitFor(ctx context.Context, name string, sentOnly bool) error
 	return nil
 }
 
-// nextChange returns nil if a stream's appends up to sequence number last have completed. With sentOnly, it is
-// usually enough that they were sent. Until then, it returns a channel that is closed when it is time to check again.
+// nextChange returns a channel that is closed when the stream's queue of appends next changes. It returns nil if the
+// wait is over: all appends up to sequence number last have completed or, with sentOnly, need no more sending.
 func (s *streams) nextChange(name string, last uint64, sentOnly bool) (changed <-chan struct{}, cause error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -96,8 +96,8 @@ func (s *streams) nextChange(name string, last uint64, sentOnly bool) (changed <
 		return nil, nil
 	}
 	isSubmitting := q.submitting != 0 && q.submitting <= last
-	// IsPast ignores sentOnly while the queue is pipelining or retrying, and waits for replies. An append that was sent
-	// may then have to be sent again, because the server can reject it for overtaking the append before it.
+	// Stop waiting once the queue is done with these appends. A pipelined or retried append is not done just because it
+	// was sent. It may arrive out of order and be rejected, and then we must resend it.
 	if q.IsPast(last, sentOnly) && !isSubmitting {
 		return nil, nil
 	}

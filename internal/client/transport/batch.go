@@ -60,8 +60,8 @@ func (q *streamQueue) newBatch(first *entry, n int) *Write {
 	return b
 }
 
-// drop abandons the append m, whose context is done, after it was merged with other callers' appends into one batch.
-// The other appends carry on. We remove m's events from the batch only if the server certainly has not stored it.
+// drop cancels the append m, which shares one request (a batch) with other callers' appends. The others carry on. m's
+// events may still be stored if the batch was already sent.
 func (q *streamQueue) drop(m *Write) {
 	b := m.batch
 	b.mu.Lock()
@@ -73,12 +73,12 @@ func (q *streamQueue) drop(m *Write) {
 
 	switch {
 	case b.callers == 0 && !b.awaitsReply && !b.replied:
-		// Every caller has given up, so drop the batch. We can't do this while it is in flight. A caller might append
-		// the same events again, and only the batch's place in the queue keeps that new request from overtaking it.
+		// Every caller has given up, so discard the batch. Don't do so while it is in flight, because a caller's retry
+		// could then overtake it.
 		b.abandoned = true
 	case !b.outcomeUnknown && !b.awaitsReply && !b.replied:
-		// The server has certainly not stored the batch, so we can still leave out the canceled append. When the batch
-		// fails with errWithdrawn, the queue sends the remaining appends in a new request.
+		// The batch is certainly not stored yet, so we can still leave out the canceled append. Withdraw the batch,
+		// which makes the queue build a new one from the remaining appends.
 		b.unsendable = errWithdrawn
 	default:
 		// The batch may already be stored, and the server recognizes a retry only if it has the same events. So m's
@@ -115,8 +115,8 @@ func (q *streamQueue) resolve(w *Write, err error) (finished *Write) {
 		again.attempts--
 		again.replied = false
 	}
-	// Stored can also mean that a reply was lost, and we then found only the batch's first appends in the stream. The
-	// remaining appends are certainly not stored, so we resend them with no doubt about their outcome.
+	// Mark the appends that we resend as certainly not stored. After a lost reply, we may have found only half of the
+	// batch in the stream. That also proves that the other half is missing.
 	if result.Outcome == appendqueue.Stored {
 		again.outcomeUnknown = false
 	}

@@ -11,8 +11,8 @@ import (
 // KeepsOrder reports whether the server stores the appends of a Chain in their order, also between streams. admin says
 // that the user is an administrator. See docs/maintainers/protocol.md, "Ordering and correlation".
 func (s Session) KeepsOrder(ctx context.Context, admin bool) (bool, error) {
-	// Two cases need no request to the server. If the session may use a follower, the answer is false, because these
-	// appends require the leader. Otherwise, if the protocol itself keeps them in order, the answer is true.
+	// Answer without testing the server if we can. A Chain requires the leader, so the answer is no for a session that
+	// accepts any node. Otherwise it is yes if the protocol itself guarantees the order.
 	if !s.needsLeader || s.t.Protocol().Chains {
 		return s.needsLeader, nil
 	}

@@ -100,8 +100,8 @@ func (l *limiter) wait(ctx context.Context, n int64) error {
 // tryAcquire takes n slots if they are free and no other caller waits.
 func (l *limiter) tryAcquire(n int64) bool { return l.waiterCount.Load() == 0 && l.take(n) }
 
-// take takes n slots if they are free. Adding n and subtracting it again on overflow would be simpler. But in between,
-// a concurrent release would see no free slots and wake no waiter, and nothing would wake the waiter afterward.
+// take takes n slots if they are free. It uses compare-and-swap so that the count never exceeds the limit, even
+// briefly. Otherwise a concurrent release could see no free slots, and leave a waiter asleep forever.
 func (l *limiter) take(n int64) bool {
 	for used := l.used.Load(); used+n <= l.max; used = l.used.Load() {
 		if l.used.CompareAndSwap(used, used+n) {

@@ -26,8 +26,8 @@ type streams struct {
 	disconnected bool  // the transport has no connection
 	appends      int64 // the number of appends in all queues, not counting abandoned ones
 	requests     int64 // the number of append requests in flight
-	// While we are disconnected, queued appends count toward Config.MaxWaiting. counted is the number that we have
-	// added to the transport's total of waiting calls, so that we can subtract it later.
+	// counted is how many queued appends we have added to the client's count of calls that wait for a connection. We
+	// keep it so that we can subtract them again after reconnecting.
 	counted int64
 }
 
@@ -41,10 +41,10 @@ type streamQueue struct {
 	submitting uint64
 	// gathering is true while the queue is listed in streams.gathering, where it waits briefly to form a larger batch.
 	gathering bool
-	// watched is true if we watch the context of each async append, to fail it as soon as it is canceled. We do so only
-	// when the queue may stall, after a failed send or a disconnect. Otherwise we check only when we send or await it.
+	// watched is true if queued async appends fail as soon as their contexts are canceled. We enable that only when the
+	// queue may stall, after an error or a disconnect. Normally we check only when we send or await an append.
 	watched bool
-	scope   orderScope    // is the connection and credentials in use; pipelining is safe only while they last
+	scope   orderScope    // the connection and credentials used by the requests in flight
 	failure error         // why the last attempt has failed, or nil
 	changed chan struct{} // created for waitFor to block on; closed when the queue next changes
 }
@@ -151,8 +151,8 @@ func (s *streams) finish(w *Write, err error) {
 	}
 }
 
-// interrupt records that an attempt to send request w has failed. It returns how many of w's appends still have a
-// caller waiting. If withdraw is true, w must not be retried, and the stream's queue resends the appends in order.
+// interrupt tells the stream's queue that an attempt to send w has failed. appends is how many callers still want the
+// result. withdraw is true if the queue will resend the appends itself, so w must not be retried.
 func (s *streams) interrupt(w *Write, cause error) (appends int, withdraw bool) {
 	var expired []*Write
 	s.mu.Lock()
@@ -282,7 +282,7 @@ func (q *streamQueue) dropExpired(a *entry, n int) (dropped bool) {
 		case <-w.ctxDone:
 			dropped = true
 			q.abandon(w)
-			if w.async.ctx != nil { // a synchronous caller notices by itself that its context is done
+			if w.async.ctx != nil { // only async appends need waking; a blocking caller watches its own context
 				w.wake(pause.ContextError(w.async.ctx, w.lastFailure()))
 			}
 		default:
@@ -291,8 +291,8 @@ func (q *streamQueue) dropExpired(a *entry, n int) (dropped bool) {
 	return dropped
 }
 
-// removeOrGather handles a queue that has no request ready to send. If the queue is empty, we remove it from s.queues
-// and keep it for reuse. If it is delaying its appends to form a larger batch, we start a timer to send them.
+// removeOrGather is called when the queue has nothing to send right now. It recycles an empty queue. If the queue is
+// waiting for more appends to fill a batch, it starts a timer that ends the wait.
 func (q *streamQueue) removeOrGather() {
 	s := q.s
 	switch {
@@ -356,8 +356,8 @@ func (s *streams) updateServer() {
 	s.t.batches.Store(s.server.Batches)
 }
 
-// setDisconnected records that the connection was lost or is back. While we are disconnected, queued appends may wait
-// for a long time, so they count toward Config.MaxWaiting, and fail as soon as their contexts are canceled.
+// setDisconnected tells the append queues that the connection was lost or is back. An outage can be long, so during one
+// we limit how many appends may wait, and fail each as soon as its context is canceled.
 func (s *streams) setDisconnected(disconnected bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -376,7 +376,7 @@ func (s *streams) setDisconnected(disconnected bool) {
 func (s *streams) countWaiting() {
 	var n int64
 	if s.disconnected {
-		// A request carries one or more appends, and is already counted once. Add only the remaining appends.
+		// Subtract one append per request in flight, because those requests are already counted as waiting elsewhere.
 		n = max(0, s.appends-s.requests)
 	}
 	if n != s.counted {

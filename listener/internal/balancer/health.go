@@ -20,24 +20,25 @@ type condition struct {
 	isDisconnected bool      // this instance cannot reach the event store
 	isOverloaded   bool      // this instance is falling behind overall, not just on one hot partition
 	unhealthyAt    time.Time // is when this instance was last unhealthy, meaning disconnected or falling behind
-	hasCaughtUp    bool      // is true if, since we were last unhealthy, all our partitions were caught up together
+	hasCaughtUp    bool      // all our partitions were up to date at the same time, at some point after unhealthyAt
 }
 
-// update reassesses this instance's health. all has every progress tracker, and share only those of our partitions.
+// update reassesses this process's health from progress trackers. all has every tracker of the listener, and share has
+// only those of the partitions assigned to this process.
 func (c *condition) update(all, share []*progress.Tracker) {
 	isUnhealthy := slices.ContainsFunc(all, (*progress.Tracker).IsUnhealthy)
 	c.isDisconnected = slices.ContainsFunc(all, (*progress.Tracker).IsDisconnected)
 
-	// An overloaded instance hands its partitions to the others. That would not help if a single very busy key slows
-	// down one partition, as it would on any machine. So count the lagging partitions to tell the two cases apart.
+	// Count the lagging partitions, to tell an overloaded machine from a single hot partition. Moving work to another
+	// machine helps only in the first case.
 	lagging := 0
 	for _, partition := range share {
 		if !partition.KeepsUp() {
 			lagging++
 		}
 	}
-	// Two lagging partitions count as overload, and so does one if we run no others. Two busy keys can cause a false
-	// alarm. But requiring every partition to lag would miss real overload, because idle partitions always keep up.
+	// Treat two lagging partitions as overload, or one if we have only one. Don't require all to lag, because idle
+	// partitions never do. We accept that two hot partitions can cause a false alarm.
 	c.isOverloaded = isUnhealthy && lagging >= min(2, len(share))
 
 	switch {

@@ -151,8 +151,8 @@ func (m *membership) write(ctx context.Context, next *member) (hasChanged bool, 
 
 	m.own = *next
 	m.written = start
-	// Each write of the record increments a counter in it, starting from our cached copy. Update that copy now, or the
-	// next write could repeat this counter value and would not be seen as a new heartbeat.
+	// Update our cached copy of the record, because the next write increments the counter in it. Otherwise that write
+	// could be identical to this one, and other instances would not see it as a heartbeat.
 	m.all[m.index].stored = m.encode(m.all[m.index].stored, next)
 	return hasChanged, nil
 }
@@ -196,10 +196,11 @@ func (m *membership) share() []int {
 	// List the partitions that each instance would like to run, so that rebalancing moves as few as possible.
 	claims := make([][]int, len(list))
 	for i := range list {
-		// Instance i takes over the partitions that instance i-1 offers because it keeps failing or lagging on them.
+		// Each instance takes over the partitions that the previous one in the list is stuck on and has offered up.
 		offers := list[(i+len(list)-1)%len(list)].Offers
 		rest := slices.DeleteFunc(slices.Clone(list[i].Partitions), func(p int) bool { return slices.Contains(offers, p) })
-		// If an instance claims too many partitions, shares.Plan drops the last ones, so list the offered ones first.
+		// Put the partitions offered by another instance first. Plan cuts a list that is too long at the end, so they
+		// might otherwise never move.
 		claims[i] = slices.Concat(offers, rest)
 	}
 	return shares.Plan(m.cfg.Partitions, claims)[own]

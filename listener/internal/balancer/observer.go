@@ -11,13 +11,13 @@ import (
 	"github.com/goeventstore/eventstore/listener/internal/errkind"
 )
 
-// Each instance announces itself in a membership record in the store. If every instance kept polling all the records,
-// the load would be quadratic. So only the first instance, called the observer, polls them all, and it writes their
-// checksum into its own record. The other instances poll only the observer's record. They reload all records if the
-// checksum does not match their cached copies, or if the observer's heartbeat stops.
+// Instances find each other through one heartbeat record each in the store. Having all of them poll all records would
+// cause quadratic load. So only the first instance, the observer, does that, and it publishes a checksum of what it
+// saw. The others poll just that checksum. They reload all records if it differs from their own, or if the observer
+// dies.
 
-// observer returns the index of the first live instance that publishes a checksum of all membership records, which
-// spares us polling each one. Only instances with a lower index than ours qualify. It returns -1 if there is none.
+// observer returns the index of the instance that polls all heartbeat records on behalf of the others. That is the
+// first live instance before ours that publishes their checksum, or -1 if there is none.
 func (m *membership) observer() int {
 	return slices.IndexFunc(m.all[:m.index], func(other seenMember) bool { return other.ID != "" && other.View != "" })
 }
@@ -42,8 +42,8 @@ func (m *membership) view(in checkpoints.Layout) string {
 	return fmt.Sprintf("%x", sum.Sum(nil)[:8])
 }
 
-// isConfirmed reports whether our cached view of the partitions and the instances seems current. Instead of rereading
-// all records, it compares our checksum of them with the observer's. It returns false if there is no live observer.
+// isConfirmed reports whether our cached list of instances and partitions seems up to date, without reloading it. It
+// compares our checksum of that list with the one that another instance publishes after polling everything.
 func (m *membership) isConfirmed(ctx context.Context, in checkpoints.Layout) (bool, error) {
 	index := m.observer()
 	if index < 0 {

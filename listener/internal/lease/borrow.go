@@ -21,8 +21,8 @@ type loan struct {
 	borrowers sync.WaitGroup
 }
 
-// lend lets other goroutines, such as a replay, work under the lease that the running listener holds. Before releasing
-// the lease, the caller must cancel the context that it passed to lend, then call stop to wait for those goroutines.
+// lend shares the listener's lease with other goroutines, such as one that replays failed events. To stop sharing,
+// cancel leased and then call stop, which waits for those goroutines. Only then release the lease.
 func (m *Manager) lend(leased context.Context) (stop func()) {
 	l := &loan{leased: leased}
 	m.mu.Lock()
@@ -98,8 +98,8 @@ func (m *Manager) awaitLease(ctx context.Context) (leased context.Context, stop 
 	return nil, nil, errkind.FromStore(fmt.Errorf("acquire the lease: %w", err))
 }
 
-// joinRun lets a job, such as a replay, work under the running listener's lease. The listener does not release it until
-// the job calls unregister. If the listener has no lease, joinRun returns nils, and onAcquired runs when it gets one.
+// joinRun borrows the lease that the listener in this process holds. The listener keeps the lease until the borrower
+// calls unregister. If there is no lease yet, joinRun returns nils, and onAcquired is called once there is one.
 func (m *Manager) joinRun(onAcquired func()) (leased context.Context, unregister func()) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -112,14 +112,15 @@ func (m *Manager) joinRun(onAcquired func()) (leased context.Context, unregister
 	return m.loan.leased, m.loan.borrowers.Done
 }
 
-// acquireOwn gets a lease from the store, and renews it until stop is called. The second context limits the wait for
-// the lease. ctx limits only the first renewal, which we make at once because Acquire does not say when the TTL began.
+// acquireOwn gets a lease from the store, and keeps renewing it until stop is called. Canceling waiting aborts the wait
+// for the lease. Canceling ctx aborts only the first renewal.
 func (m *Manager) acquireOwn(ctx, waiting context.Context) (leased context.Context, stop func(), _ error) {
 	lease, err := m.cfg.Acquire(bookkeeping.Mark(waiting), m.cfg.CheckpointName(), m.cfg.Owner, m.cfg.LeaseTTL)
 	if err != nil {
 		return nil, nil, err
 	}
 
+	// Renew at once, because Acquire does not tell us when the lease expires.
 	requested := time.Now()
 	err = renew(ctx, lease, m.cfg.LeaseTTL)
 	if err != nil {
@@ -130,7 +131,7 @@ func (m *Manager) acquireOwn(ctx, waiting context.Context) (leased context.Conte
 	leased, stopRenewing := m.startRenewing(context.WithoutCancel(ctx), lease, requested)
 	return leased, func() {
 		stopRenewing()
-		m.problems.Forget(problems.RenewFails) // no successful renewal will follow to clear this error from Status
+		m.problems.Forget(problems.RenewFails) // we no longer renew, so remove any renewal error from Status
 		release(ctx, lease)
 	}, nil
 }

@@ -53,8 +53,8 @@ func (w *waitReporter) recordOwner(owner string, until time.Time) {
 	}
 }
 
-// recordFree records that, according to the store, nobody holds the lease. Repeated calls keep the time of the first
-// call, so that we can tell for how long the store has failed to grant us a free lease.
+// recordFree records that, according to the store, nobody holds the lease. It remembers when we first heard so, to tell
+// how long we have been waiting for a lease that is free.
 func (w *waitReporter) recordFree() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -84,9 +84,9 @@ func (w *waitReporter) facts(checkErr error) waitFacts {
 	}
 }
 
-// run shows in the log and in Status why we are waiting for the lease, until ctx is done. It reports after each health
-// check of the store, and when the reason changes. It is silent until the first check, as the reason depends on that.
+// run keeps the log and Status up to date on why we are still waiting for the lease, until ctx is done.
 func (w *waitReporter) run(ctx context.Context) {
+	// Wait for the first health check of the store. Until then, we cannot tell an outage from a normal wait.
 	var checkErr error
 	select {
 	case checkErr = <-w.checked:

@@ -16,16 +16,15 @@ import (
 )
 
 const (
-	// refreshTimeout limits how long we spend measuring how far the listener is behind. A listener with partitions uses
-	// partitionsTimeout instead, unless a caller of Status is waiting.
+	// refreshTimeout is the usual time limit for measuring how far the listener is behind.
 	refreshTimeout = time.Second
-	// partitionsTimeout limits how long we spend measuring a partitioned listener's lag in the background or for a
-	// status report. It is generous because we must load every partition's checkpoint. After a timeout we go on showing
-	// the old checkpoint, so too short a limit would make a healthy listener look stalled.
+	// partitionsTimeout is the time limit for measuring the lag of a listener with partitions, in the background or for
+	// a status report. It is long because we must load one checkpoint per partition. If that timed out, we would keep
+	// showing old progress, and a healthy listener would look stalled.
 	partitionsTimeout = 8 * time.Second
 
-	// Measuring the listener's lag is costly, so we cache the result for refreshPauseFactor times as long as measuring
-	// took, within the minimum and maximum below. We measure again sooner if the listener starts, pauses and so on.
+	// These set how long we cache the listener's lag, which is costly to measure: five times as long as measuring took,
+	// but between one and five seconds. A change of state, such as a pause, invalidates the cache.
 	refreshInterval    = time.Second
 	refreshPauseFactor = 5
 	maxRefreshPause    = 5 * time.Second
@@ -56,8 +55,8 @@ func (v *View) Activity(ctx context.Context) progress.Activity {
 	return v.activity(ctx, v.longTimeout(), func() bool { return false })
 }
 
-// activity returns what the listener is doing and how far it has come. That takes no request if this process is running
-// the whole listener. Otherwise we compare the listener's saved checkpoint with the server's events.
+// activity returns the listener's state and progress. If the whole listener runs in this process, the answer comes from
+// memory. Otherwise it asks the checkpoint store and the server.
 func (v *View) activity(ctx context.Context, limit time.Duration, mustNotWait func() bool) progress.Activity {
 	if len(v.parts) == 0 {
 		v.refresh(ctx, limit, mustNotWait)
@@ -83,11 +82,11 @@ func (v *View) OwnActivity() progress.Activity {
 	return progress.Sum(v.head.Tracker, trackers)
 }
 
-// refresh measures how far the read model is behind, in the background if mustNotWait returns true. It does nothing if
-// a measurement is recent or under way. Nor does it measure a subscribed listener, which tracks its own lag.
+// refresh updates the cached measurement of how far the listener is behind, if that is stale. If mustNotWait returns
+// true, the update runs in the background.
 func (v *View) refresh(ctx context.Context, limit time.Duration, mustNotWait func() bool) {
 	now := v.head.Tracker.Snapshot()
-	if now.IsSubscribed {
+	if now.IsSubscribed { // a subscribed listener tracks its own lag
 		return
 	}
 	isFree := v.refreshing.TryLock()
@@ -105,16 +104,16 @@ func (v *View) refresh(ctx context.Context, limit time.Duration, mustNotWait fun
 		return
 	}
 
-	// We measure in the background, so our caller may still see the previous result, which could wrongly say "caught
-	// up". Record a failed measurement now, which makes the listener count as behind until the new result arrives.
+	// Show the listener as behind until the background measurement finishes, by recording a failed one now. Otherwise
+	// our caller could see an outdated "caught up".
 	v.head.Tracker.RecordMeasurement(&now, &progress.Measurement{Oldest: time.Now(), Failed: true})
 
 	waiting, cancel := context.WithTimeout(ctx, outageWait)
 	go func() {
 		defer cancel()
 		defer v.refreshing.Unlock()
-		// First estimate the lag from the checkpoint in memory. That needs only the event server, so it gives a result
-		// even if the checkpoint store hangs. Then measure again with the checkpoint from the store, which is exact.
+		// Measure twice, because the checkpoint store may hang. The first pass skips that store, and estimates the lag
+		// from the last known checkpoint. The second loads the current checkpoint, and gives the exact lag.
 		_ = timing.WhileOpen(ctx, v.cfg.Client, func(ctx context.Context) error {
 			_ = v.publish(ctx, limit, &now, func(context.Context) (*progress.Model, error) { return nil, errNotLoaded })
 			v.refreshNow(ctx, v.longTimeout(), &now)
@@ -153,7 +152,7 @@ func (v *View) storeShare(limit time.Duration) time.Duration {
 	return limit * 3 / 4
 }
 
-// longTimeout returns the time limit for a lag measurement for which no caller of Status is waiting.
+// longTimeout returns the time limit for measuring the listener's lag in the background or for a status report.
 func (v *View) longTimeout() time.Duration {
 	if len(v.parts) == 0 {
 		return refreshTimeout

@@ -14,9 +14,9 @@ import (
 	"github.com/goeventstore/eventstore/internal/protocol/index"
 )
 
-// underived returns the part of the global log, $all, that the server may not yet have copied to the listener's source.
-// Such a part exists because a background job fills user-defined indexes, category streams ($ce-) and event type
-// streams ($et-) from the log. If the listener reads anything else, the result is empty.
+// underived returns the range of the global log, $all, whose events may not have reached the listener's stream yet. The
+// server fills some streams from $all in the background, so they lag. These are the category ($ce-) and event type
+// ($et-) streams, and user-defined indexes. For any other stream, the range is empty.
 func (f *finder) underived(ctx context.Context, at eventstore.Checkpoint) (scan, error) {
 	if f.cfg.Index().IsUserDefined() {
 		return f.unindexed(ctx, at)
@@ -28,17 +28,17 @@ func (f *finder) underived(ctx context.Context, at eventstore.Checkpoint) (scan,
 	return f.unlinked(ctx)
 }
 
-// unindexed returns the part of the global log that the server has probably not yet added to the listener's
-// user-defined index. We can neither ask for that index's progress nor infer it from the index's contents. As an
-// estimate, we use the progress of the server's built-in index of all events, $idx-all.
+// unindexed estimates which range of the global log the server has yet to add to the index that the listener reads. The
+// server does not reveal the progress of a user-defined index. So we assume that it has come as far as the built-in
+// index of all events, $idx-all.
 func (f *finder) unindexed(ctx context.Context, at eventstore.Checkpoint) (scan, error) {
 	s, err := f.scanOfLog(ctx, f.cfg.Index())
 	if err != nil {
 		return s, err
 	}
 
-	// Do not call the user's Config.Pick callback here. It expects only events from the listener's index, but we are
-	// reading the global log, which also has events that the index will never contain. Apply just Config.Filter.
+	// Apply only Config.Filter, and skip the user's filter function, Config.Pick. That function expects events from the
+	// listener's index, but this search of the global log also finds unrelated events.
 	s.wants = func(e *eventstore.ResolvedEvent) (bool, error) {
 		return f.cfg.Filter.Match(e.Original()), nil
 	}
@@ -48,8 +48,8 @@ func (f *finder) unindexed(ctx context.Context, at eventstore.Checkpoint) (scan,
 	case err == nil:
 		s.from = ordering.Later(at, last.Checkpoint())
 	case errors.Is(err, eventstore.ErrEventNotFound) || errors.As(err, new(*eventstore.ServerError)):
-		// We do not know how far the server has indexed, so treat everything after the listener's checkpoint as not
-		// indexed. This happens if the index is empty, or if a purge of deleted events has left it unreadable.
+		// We cannot tell how far the index has come: it is empty, or a purge of deleted events has made it unreadable.
+		// To be safe, search everything after the listener's checkpoint.
 		s.from = at
 		err = nil
 	}
@@ -73,9 +73,9 @@ func (f *finder) lastIndexed(ctx context.Context) (eventstore.ResolvedEvent, err
 	return indexed, err
 }
 
-// unlinked returns the part of the global log whose events may not be in the listener's stream yet. The server fills
-// that stream with a background job, which reads the log and appends a link for each matching event. We learn how far
-// the job has come from its saved checkpoint or from its last link, whichever is later.
+// unlinked returns the range of the global log whose events may not be in the listener's stream yet. A background job
+// on the server fills that stream, by appending a link to each matching event in the log. The range starts at the job's
+// last known position.
 func (f *finder) unlinked(ctx context.Context) (scan, error) {
 	s, err := f.scanOfLog(ctx, filters.Index{Name: "$idx-" + f.cfg.Stream[1:]})
 	if errors.Is(err, eventstore.ErrAccessDenied) {
@@ -95,13 +95,14 @@ func (f *finder) unlinked(ctx context.Context) (scan, error) {
 		if e.Event == nil || !f.getsLink(e.Original()) {
 			return false, nil
 		}
-		// Skip the user's filter function, Config.Pick. It may expect a link to this event, and no link exists yet.
+		// Skip the user's filter function, Config.Pick. It may use e.Link, the entry in the listener's stream that
+		// points to the event. The server has not written that entry yet.
 		return f.cfg.Filter == nil || f.cfg.Filter.Match(e.Event), nil
 	}
 
 	opts := []eventstore.ReadOption{f.cfg.Call(), eventstore.RawLinks()}
 	saved, err := f.cfg.Client.LastEvent(ctx, "$projections-"+index.ProjectionOf(f.cfg.Stream)+"-checkpoint", opts...)
-	if err == nil { // this checkpoint only shortens our search, so we can do without it
+	if err == nil { // ignore errors: without this checkpoint, we just search more of the log
 		s.from, _ = causeOf(saved.Original())
 	}
 
@@ -110,15 +111,15 @@ func (f *finder) unlinked(ctx context.Context) (scan, error) {
 	case errors.Is(err, eventstore.ErrStreamNotFound):
 		return s, nil
 	case errors.Is(err, eventstore.ErrEventNotFound):
-		// The stream was emptied, so no last link tells us how far the server has got. Assume that it is not behind.
+		// All events in the stream were deleted, so nothing shows how far the server has filled it. Assume no lag.
 		return scan{}, nil
 	case err != nil:
 		return s, err
 	}
 
 	cause, hasCause := causeOf(link.Original())
-	// A link from the server carries a log position. Without one, assume that an application writes the stream
-	// directly.
+	// When the server copies an event into this stream, it records where the event came from. The last entry has no
+	// such origin, so assume that an application writes the stream directly. Then there is nothing to wait for.
 	if !hasCause {
 		return scan{}, nil
 	}
@@ -126,15 +127,15 @@ func (f *finder) unlinked(ctx context.Context) (scan, error) {
 	return s, nil
 }
 
-// scanOfLog prepares a search of the global log for the events that index x would list. Its filter may match more.
+// scanOfLog prepares a search of the global log for the events that belong in index x. It may find other events too.
 func (f *finder) scanOfLog(ctx context.Context, x filters.Index) (scan, error) {
 	filter := x.Superset()
 	end, err := f.cfg.EndOf(ctx, eventstore.AllStreams)
 	return scan{stream: eventstore.AllStreams, filter: &filter, end: end}, err
 }
 
-// getsLink reports whether e belongs in the server-built stream that the listener reads, given default server settings.
-// "$ce-X" gets the events of all streams named "X-...", and "$et-X" gets all non-system events of type X.
+// getsLink reports whether the server will add e to the listener's stream, assuming default server settings. For
+// example, "$ce-order" gets the events of stream "order-1", and "$et-Paid" gets all non-system events of type Paid.
 func (f *finder) getsLink(e *eventstore.Event) bool {
 	category, isCategory := strings.CutPrefix(f.cfg.Stream, "$ce-")
 	if isCategory {
@@ -151,8 +152,8 @@ func (f *finder) storedAt(e *eventstore.ResolvedEvent) time.Time {
 	return e.Original().Created
 }
 
-// causeOf returns the log position of the event that made the server generate e. The server's background jobs store
-// that position in the metadata of the links and checkpoints that they write. ok is false if e has no such position.
+// causeOf takes an event that the server generated, such as a link, and returns the log position of the event that it
+// was generated from. ok is false if e's metadata has no such position.
 func causeOf(e *eventstore.Event) (_ eventstore.Checkpoint, ok bool) {
 	tag := struct {
 		Commit  int64 `json:"$c"`

@@ -18,16 +18,17 @@ import (
 // backlog describes the events that the listener has not handled yet. Status.Lag and Status.Behind are computed from it
 // and from the subscription's statistics. Tracker.mu guards it.
 type backlog struct {
-	taken  int       // number of events received from the subscription and not handled yet
-	isBusy bool      // the listener is handling events or saving their checkpoint, not waiting for new ones
-	oldest time.Time // is when the oldest unhandled event was written; until it arrives, the previous event's time
+	taken  int  // number of events received from the subscription and not handled yet
+	isBusy bool // the listener is handling events or saving their checkpoint, not waiting for new ones
+	// oldest is when the oldest unhandled event was written. It is out of date until we have received that event.
+	oldest time.Time
 
 	// first is the position of the oldest unhandled event. While subscribed, we take it from the events that we
 	// receive. Otherwise we ask the server, and use the end of the stream if nothing in it is unhandled.
 	first eventstore.Checkpoint
 	end   eventstore.Checkpoint // the last known end of the stream; the zero value if unknown
 
-	isEmpty bool // is true if we found no unhandled event when we last asked the server; unused while subscribed
+	isEmpty bool // our last query of the server found nothing left to handle; ignored while subscribed
 }
 
 // Model says which events a read model has.
@@ -74,9 +75,7 @@ func (t *Tracker) RecordMeasurement(before *Snapshot, m *Measurement) {
 	t.speed.addSample(m.Model.At.Checkpoint, m.End)
 }
 
-// describeBacklog fills in the fields of s that say how far behind the listener is, such as Lag, Behind and Progress.
-// While another instance handles the events, our own checkpoint and list of pending retries are stale. We then use the
-// values that we last read from the store, if any. t.mu must be locked.
+// describeBacklog fills in the fields of s that say how far behind the listener is. t.mu must be locked.
 func (t *Tracker) describeBacklog(s *Status) {
 	b := &t.backlog
 	s.Lag = -1
@@ -100,6 +99,8 @@ func (t *Tracker) describeBacklog(s *Status) {
 		}
 	}
 
+	// Prefer the progress that we last loaded from the store, if any. Our own is stale while another instance handles
+	// the events.
 	model := t.now.Model()
 	if model != nil {
 		at = model.At.Checkpoint
@@ -178,8 +179,8 @@ func (t *Tracker) RecordNoBacklog() {
 	}
 }
 
-// useSource switches the tracker to a new subscription, or to none if sub is nil. It resets t.backlog, but keeps what
-// Status needs to go on showing the lag: where the stream ends and how old the backlog is. t.mu must be locked.
+// useSource switches the tracker to a new subscription, or to none if sub is nil. It keeps the stream's end and the age
+// of the oldest unhandled event, so that Status goes on showing the lag. t.mu must be locked.
 func (t *Tracker) useSource(sub settings.Source) {
 	next := backlog{oldest: t.backlog.oldest}
 	hasCaughtUp := t.backlog.isEmpty
@@ -211,8 +212,8 @@ func (t *Tracker) WatchEnd(ctx context.Context) {
 	ctx = bookkeeping.Mark(ctx)
 	for pause.For(ctx, endInterval) == nil {
 		end := eventstore.Start
-		// To save requests, read the end only while we have a backlog. Status.Behind alone does not tell us that,
-		// because it can drop to zero between two handler calls even though more events are buffered.
+		// To save requests, ask the server only while the listener is behind. The first test can miss that, because
+		// Behind briefly drops to zero between two handler calls. IsBehind covers that gap.
 		if t.Status().Behind >= endInterval || t.IsBehind() {
 			err := invoke.Handler(func() (err error) { // turns a panic in a user's client hook into an error
 				end, err = t.cfg.EndOf(ctx, t.cfg.Stream)

@@ -13,12 +13,12 @@ import (
 const unhealthyAfter = 2 * time.Minute
 
 type lagSample struct {
-	at, left float64       // are how much of the stream is handled and unhandled, in events (in bytes for $all)
+	at, left float64       // amount already handled, and amount still to handle: in events, or bytes for $all
 	age      time.Duration // age of the oldest unhandled event
 }
 
-// recordTrend is called every few seconds to sample the listener's speed and append its lag to t.trend. If every event
-// is handled within one sampling period, the listener is keeping up, so it clears t.trend. t.mu must be locked.
+// recordTrend adds the current lag to t.trend, the history that shows whether the listener is falling behind. If the
+// listener is keeping up, it clears that history instead. t.mu must be locked.
 func (t *Tracker) recordTrend() {
 	if t.sub == nil {
 		return
@@ -44,8 +44,8 @@ func (t *Tracker) hasLagGrown() bool {
 	return len(t.trend) > 0 && t.trend[len(t.trend)-1].left > t.trend[0].left
 }
 
-// hasOldEvents reports whether an event has been waiting for the handler for at least endInterval. Events that are set
-// aside for a later retry do not count. t.mu must be locked.
+// hasOldEvents reports whether an event has been waiting for the handler for several seconds (endInterval). It ignores
+// events that were postponed after a failure. t.mu must be locked.
 func (t *Tracker) hasOldEvents(stats *subscription.Stats) bool {
 	// A listener that is not busy may just be between two handler calls. It is idle only if nothing is buffered either.
 	isIdle := stats.Live && stats.Buffered == 0 && !t.backlog.isBusy

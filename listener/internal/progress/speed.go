@@ -78,8 +78,8 @@ func (v *speed) addSample(at, end eventstore.Checkpoint) {
 
 // remaining estimates how long the listener needs to catch up, or returns 0 if there is no estimate.
 func (v *speed) remaining(at, end eventstore.Checkpoint) time.Duration {
-	// Compare two samples to see how much the backlog shrank. We cannot use end minus at as the newer sample, because
-	// end may have been fetched a while ago. That understates the backlog, so a growing backlog could seem to shrink.
+	// Work out how much the backlog shrank between two samples. Don't use the arguments for this, because end may be
+	// out of date. That would hide new events, and a growing backlog could seem to shrink.
 	gained := v.older.left - v.last.left
 	left := offsetOf(end) - offsetOf(at)
 	if gained <= 0 || left <= 0 || time.Since(v.last.time) > speedWindow {

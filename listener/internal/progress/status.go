@@ -112,8 +112,8 @@ func (t *Tracker) status() Status {
 // disconnectedFor returns how long the event store has been unreachable, or 0. We count that time as lag, so that a
 // listener does not look caught up during an outage.
 func (s *Status) disconnectedFor() time.Duration {
-	// A background goroutine sets s.Problem while the client is disconnected. We rely on that rather than on the
-	// subscription, which may report nothing until it has reconnected.
+	// Detect the outage from s.Problem, which a background check keeps current. The subscription is no help here,
+	// because it may stay silent until it has reconnected.
 	if s.Problem != problems.ServerFails.String() {
 		return 0
 	}
@@ -149,7 +149,7 @@ func Sum(head *Tracker, parts []*Tracker) Activity {
 	isEndless := false // some partition is behind and not catching up, so we cannot estimate the remaining time
 	for _, part := range parts {
 		a := part.Activity()
-		if !a.IsSubscribed { // ignore this partition's lag: another instance may run it, and we would not see its progress
+		if !a.IsSubscribed { // ignore the lag of a partition that we do not run, as we cannot see its progress
 			a.Status.Behind = 0
 		}
 		sum.Status.add(&a.Status)

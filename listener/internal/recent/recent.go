@@ -106,8 +106,8 @@ func (r *Events) RecordReplayed(received, target eventinfo.Name) {
 	if e == nil {
 		return
 	}
-	// If we found the entry only by its number in the listener's stream, it may be another event, because a migration
-	// to a new server can renumber that stream. So compare the event's original stream and number too, if we have them.
+	// Guard against having found the wrong event. The listener's stream may consist of links to other events, and a
+	// move to a new server can renumber those links. So check that the link points to the event that was replayed.
 	hasThisTarget := e.stream == hashOf(target.Stream) && e.number == target.Number
 	wasUnresolved := e.stream == 0
 	if received.Stream != r.stream || hasThisTarget || wasUnresolved {
@@ -166,8 +166,8 @@ func (r *Events) newest(matches func(*entry) bool) *entry {
 
 // matcher returns a predicate that recognizes an event in the ring buffer, given its stream and number.
 func (r *Events) matcher(name eventinfo.Name, created time.Time) func(*entry) bool {
-	// The caller may name the event by its number in the listener's stream, or by the stream and number under which it
-	// was first written. Each entry stores both, so compare whichever the caller has given.
+	// An event can have two names: its number in the listener's stream, and its number in the stream to which it was
+	// first written. This branch handles the first kind, and the rest of the function the second.
 	if name.Stream == r.stream {
 		position := eventstore.At(name.Number)
 		return func(e *entry) bool { return e.position == position }

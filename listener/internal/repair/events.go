@@ -70,7 +70,7 @@ func (s *streamEvents) read(ctx context.Context, limit int64) error {
 			return lostEventError(s.count())
 		}
 
-		e.All = true // a running listener reads from $all, and the handler must see the same event here
+		e.All = true // make the event look as if it came from the global log, as the handler expects
 		s.events = append(s.events, e)
 		s.bytes += eventinfo.Size(&e)
 		if len(s.events) > maxEvents || s.bytes > maxBytes {

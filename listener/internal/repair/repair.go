@@ -102,7 +102,7 @@ func (j *job[T]) withScan(ctx context.Context, attempt func(*scan) error) error 
 	var giveUpAt time.Time
 	for {
 		var err error
-		// j.scan caches which events the listener has applied. Build it anew if it is unset or we have reconnected.
+		// Reuse what we have read from the server so far, unless we have reconnected, perhaps to another node.
 		if j.scan == nil || j.scan.checkConnection() != nil {
 			j.scan, err = newScan(ctx, j.Settings, j.StateStore)
 		}

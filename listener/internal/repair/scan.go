@@ -18,8 +18,8 @@ import (
 	"github.com/goeventstore/eventstore/listener/internal/states"
 )
 
-// maxUnread keeps the time for which we lock the listener's checkpoint short. Under that lock we must read all events
-// that are new in $all. So if our last read of $all is older than maxUnread, we read it again just before locking.
+// maxUnread is how stale our view of the global log may be when we lock the listener's checkpoint. If it is older, we
+// catch up first. Otherwise we would have more to read while holding the lock, which blocks the listener.
 const maxUnread = 20 * time.Millisecond
 
 var (
@@ -28,10 +28,9 @@ var (
 		"read from the leader, or try again later")
 )
 
-// scan works out which events the listener has applied to the read model, so that a repair can reapply exactly those.
-// They are the events before the checkpoint, except any that were skipped or postponed after a failure. Finding them
-// takes many reads, so all streams of a repair share one scan. After a reconnect we need a new scan, because we may
-// then be talking to another node or to a restored backup.
+// scan finds out which events the listener has already applied to the read model, so that a repair can reapply exactly
+// those. That takes many reads, so one scan serves all streams of a repair. A scan is valid for one connection only.
+// After a reconnect, we may be talking to another node or to a restored backup.
 type scan struct {
 	cfg        *settings.Settings
 	stateStore *states.StateStore
@@ -48,17 +47,17 @@ type scan struct {
 	searchedTo eventstore.Checkpoint // how far back we have searched $all; zero once we have searched all of it
 }
 
-// part is one partition of the listener, or the entire listener if there are no partitions. Each part has a checkpoint.
-// We lock that checkpoint while we recompute a stream's rows, to keep the listener from changing those rows.
+// part is a share of the listener's work that has its own checkpoint: one partition, or else the whole listener. A
+// repair locks that checkpoint, so that the listener cannot change the rows being repaired.
 type part struct {
 	name string
-	// expected is the checkpoint at the start of the scan. If we later find an earlier one, the listener was rewound.
+	// expected is the checkpoint when the scan began. We keep it to detect that someone has rewound the listener.
 	expected states.Expected
 	held     *held.Log
 }
 
-// heldEvents loads the list of events that await a retry. The list is always written before a checkpoint refers to it.
-// So if the server does not have the list, we assume that it is a lagging replica, and return errNodeLags.
+// heldEvents loads the list of events that await a retry. It blames a missing list on a lagging replica. The list
+// should exist, because the listener writes it before saving the checkpoint that points to it.
 func (p *part) heldEvents(ctx context.Context, ref checkpoints.HeldRef) (*held.Set, error) {
 	set, err := p.held.NamedNow(ctx, ref)
 	if errors.Is(err, held.ErrRecordMissing) {
@@ -78,9 +77,8 @@ func newScan(ctx context.Context, cfg *settings.Settings, stateStore *states.Sta
 		endOptions: []eventstore.ReadOption{cfg.Call(), eventstore.RawLinks()},
 	}
 
-	// A listener that skips a failed event writes a record of the skip later in the log. A lagging replica may have the
-	// event but not yet that record, and we would then apply an event that the listener has skipped. So if the listener
-	// may skip events, ask the cluster's leader where the log ends.
+	// If the listener may skip failed events, ask the leader where the log ends. Skips are recorded in the log too, and
+	// a lagging replica may lack the latest ones. We would then mistake a skipped event for an applied one.
 	skipsEvents := cfg.OnFailure.Stream != "" && !cfg.OnFailure.Holds
 	if skipsEvents {
 		s.endOptions = append(s.endOptions, eventstore.RequireLeader(true))
@@ -90,7 +88,7 @@ func newScan(ctx context.Context, cfg *settings.Settings, stateStore *states.Sta
 	switch {
 	case err != nil:
 		return nil, err
-	case whole.Missing != nil: // a repair deletes rows and reapplies events up to the checkpoint, so it needs one
+	case whole.Missing != nil: // without a checkpoint, we cannot tell which events to reapply
 		return nil, fmt.Errorf("%w; check Config.Name, or run the listener first", whole.Missing)
 	}
 	s.layout = whole.Layout
@@ -118,9 +116,9 @@ func (s *scan) addPartitions(ctx context.Context, whole *states.Own) error {
 			return err
 		}
 
-		// We lock only the partition's checkpoint, so that checkpoint must reveal whether a database failover has
-		// undone the partitioning. It does so only if the partition has saved it since, because a failover that loses
-		// one commit loses all later ones too. See "Partitions: epochs" in docs/maintainers/listener.md.
+		// Refuse to repair a partition until it has saved its checkpoint since the split into partitions. Say a
+		// database failover undoes the split while we work. It then undoes that later save too, so we notice, although
+		// we lock only this checkpoint. See "Partitions: epochs" in docs/maintainers/listener.md.
 		if own.Missing != nil || own.NeedsRaise() {
 			return fmt.Errorf("partition %d has not started yet; run the listener first", number)
 		}
@@ -140,7 +138,7 @@ func (s *scan) addPart(ctx context.Context, cfg *settings.Settings, own *states.
 
 	p := part{name: cfg.CheckpointName(), expected: own.Expected(), held: held.NewLog(cfg)}
 	s.parts = append(s.parts, p)
-	// Cache the list of events that await a retry now. Later we lock the checkpoint, and a read would block the
+	// Load the retry list now, just to cache it. Loading it later, with the checkpoint locked, would stall the
 	// listener.
 	_, err = p.heldEvents(ctx, own.Held)
 	return err
@@ -165,8 +163,8 @@ func (s *scan) checkReached(ctx context.Context, at history.Point) error {
 	if err != nil {
 		return err
 	}
-	// A checkpoint that is a plain log offset may lie beyond the last event, among the server's internal records. So
-	// compare it with the end of those records, or we would mistake an up-to-date server for a lagging replica.
+	// The server's log also holds internal records, which can follow the last event. A checkpoint that is a plain log
+	// offset may point among them, so use the log's true end. Otherwise an up-to-date server would seem to lag.
 	if !at.Checkpoint.Exclusive() {
 		end, err = log.End(ctx, at.Checkpoint)
 		if err != nil {
@@ -186,7 +184,7 @@ func (s *scan) checkConnection() error {
 	return nil
 }
 
-// partOf returns the partition that handles a stream, or the entry for the whole listener if it has no partitions.
+// partOf returns the partition that handles a stream. A listener without partitions counts as a single one.
 func (s *scan) partOf(stream string) *part {
 	if !s.layout.IsSplit() {
 		return &s.parts[0]
@@ -194,7 +192,7 @@ func (s *scan) partOf(stream string) *part {
 	return &s.parts[s.cfg.PartitionOf(settings.StoredKey(stream))]
 }
 
-// readNew reads the events added to $all since the previous call, and brings s.tail and s.skipped up to date.
+// readNew catches up with the global log. It records the new events, and which events the listener has skipped.
 func (s *scan) readNew(ctx context.Context) error {
 	s.endReadAt = time.Now()
 	last, err := s.cfg.Client.LastEvent(ctx, eventstore.AllStreams, s.endOptions...)
@@ -216,7 +214,7 @@ func (s *scan) readNew(ctx context.Context) error {
 	return nil
 }
 
-// prepareLock catches up with $all before we lock the listener's checkpoint, so little is left to read under the lock.
+// prepareLock does as much reading as possible before we lock the listener's checkpoint, to keep the lock short.
 func (s *scan) prepareLock(ctx context.Context) error {
 	if time.Since(s.endReadAt) > maxUnread {
 		err := s.readNew(ctx)
@@ -237,22 +235,22 @@ func (s *scan) prepareLock(ctx context.Context) error {
 	return err
 }
 
-// appliedEvents returns the events of a stream that lie before the listener's checkpoint, and so are in the read model.
-// The checkpoint also moves past events that were skipped or postponed after a failure, although those were never
-// applied. So it returns an error if the stream has such an event. The caller must have locked the checkpoint.
+// appliedEvents returns those events of a stream that the listener has applied to the read model: the ones before its
+// checkpoint. It fails if the listener has skipped or postponed an event of the stream, because the checkpoint then
+// overstates what was applied. The caller must have locked the checkpoint.
 func (s *scan) appliedEvents(
 	ctx context.Context, events *streamEvents, stored checkpoints.State,
 ) ([]eventstore.ResolvedEvent, error) {
 	p := s.partOf(events.stream)
-	// Fail if the checkpoint has moved back since the scan began, as we count all events before the old one as applied.
+	// Fail if the listener was rewound since the scan began. Otherwise we would count too many events as applied.
 	err := states.Expected{Layout: p.expected.Layout, At: p.expected.At, Held: stored.Held}.Check(stored)
 	if err != nil {
 		return nil, err
 	}
 
-	// The user may be replaying a skipped event right now, because our lock does not prevent that. A replay first
-	// updates the rows, and then takes the event off the list of skipped events. So refresh that list before we read
-	// any rows. If the event is no longer listed, the rows that we read are sure to include its effect.
+	// Update our list of skipped events before we read any rows. The user may be replaying one right now, despite our
+	// lock. A replay takes the event off the list only after it has updated the rows. So if the event is not on our
+	// list, the rows that we read already include it.
 	err = s.readNew(ctx)
 	if err != nil {
 		return nil, err

@@ -16,7 +16,7 @@ type streamList struct {
 
 // seenEvent locates the newest event of a stream that was seen in $all. It is zero if none was seen yet.
 type seenEvent struct {
-	count  int64 // is the stream's length up to and including the event; event numbers start at 0
+	count  int64 // the event's number plus one, so that 0 can mean no event
 	commit int64 // the event's commit position
 }
 
@@ -46,8 +46,8 @@ func (l *streamList) record(e *eventstore.ResolvedEvent) {
 	}
 }
 
-// commitOf returns an upper bound for the position of e in $all, if we know one. The bound is the position of the
-// newest event that we have seen in e's stream, because we do not remember the positions of older events.
+// commitOf returns the latest position at which e can be in the global log, if we know one. That is the position of the
+// newest event seen in e's stream, because we remember no others.
 func (l *streamList) commitOf(e *eventstore.Event) (commit int64, isKnown bool) {
 	seen := l.newest[e.Stream]
 	if seen == nil || e.Number >= seen.count {

@@ -66,8 +66,7 @@ func (v *verification[T]) listStreams(ctx context.Context) error {
 	cfg := v.Settings
 	var listedTo, end eventstore.Checkpoint
 	for {
-		// A scan tells us where $all ends. It also remembers the connection, so we can detect a reconnect after the
-		// read.
+		// Get a scan, which tells us where the global log ends. Keep it, so that we can check for a reconnect below.
 		var first *scan
 		err := v.withScan(ctx, func(s *scan) error {
 			first = s
@@ -88,8 +87,7 @@ func (v *verification[T]) listStreams(ctx context.Context) error {
 			if !v.streams.has(e.Original().Stream) {
 				v.streams.add(e.Original().Stream)
 			}
-			// Verifying a stream requires proof that its events are in $all. Recording e now saves a search for it
-			// later.
+			// Remember that we saw e in the global log. Otherwise verifying its stream would have to search for it.
 			v.streams.record(&e)
 
 			if v.isLogDue() {
@@ -99,7 +97,7 @@ func (v *verification[T]) listStreams(ctx context.Context) error {
 			}
 		}
 
-		// After a reconnect we may be on a lagging node, whose log ends too early. In that case, read on from here.
+		// We are done, unless we have reconnected. The new node may lag and lack the last events, so keep reading.
 		if first.checkConnection() == nil {
 			return nil
 		}

@@ -9,9 +9,9 @@ import (
 	"github.com/goeventstore/eventstore/listener/internal/settings"
 )
 
-// gaps warns if the server deleted events before the listener could read them. It looks for jumps in the event numbers,
-// so it works only if we receive all events of one stream. The subscription itself does not warn, because outside a
-// listener it is common to start at a deleted event on purpose.
+// gaps warns if the server has deleted events before the listener could read them. It detects that as a jump in the
+// event numbers, so it works only for a single, unfiltered stream. The check is here rather than in the subscription,
+// whose other users often start at a deleted event on purpose.
 type gaps struct {
 	cfg      *settings.Settings
 	next     int64             // is the event number that we expect next; if it is 0, any number is accepted

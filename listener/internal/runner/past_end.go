@@ -18,7 +18,7 @@ import (
 // is not an error: the listener just waits for the stream to get there.
 type pastEndError struct {
 	checkpoint  eventstore.Checkpoint
-	wasCaughtUp bool // is true if we caught up before this error, which restarts the timeout in recheckPastEnd
+	wasCaughtUp bool // the subscription had caught up before this error, so the problem is a new one
 }
 
 func (pastEndError) Error() string { return subscription.ErrBeyondEnd.Error() }

@@ -32,14 +32,13 @@ func (r *Runner) Replay(ctx context.Context) (handled int, err error) {
 type replay struct {
 	*Runner
 	sink           sink
-	point          history.Point // is our position in the list of skipped events, which is itself a stream
+	point          history.Point // how far we have got in the list of skipped events
 	next           int64         // the number of the record that is expected next
 	handled        int
 	unsaved        int   // entries replayed since we last saved our position
 	truncateBefore int64 // records with lower numbers can be removed; 0 if there are none
-	// hasForeign is true once we have read an entry that another listener wrote, as listeners can share a list of
-	// skipped events. From then on we must not truncate the list any further, or we would delete the other listener's
-	// entries.
+	// hasForeign is true once we find another listener's entry in the list of skipped events. We must not truncate the
+	// list past that entry, because the other listener still needs it.
 	hasForeign bool
 }
 
@@ -80,8 +79,8 @@ func (r *replay) run(ctx context.Context) (err error) {
 			return errors.Join(err, r.saveAndTruncate(ctx))
 		}
 
-		// An event that fails again is appended to the list again. If that replay was interrupted before it deleted the
-		// old entry, the event is now listed twice. Replay only its newest entry.
+		// Replay each event only once, from its newest entry. An event can be listed twice, because a failed replay
+		// adds a new entry and may be interrupted before it deletes the old one.
 		isReplaced := record.Event.Link.Number < newest[identify(&record.Failure)]
 		err = r.replayNext(ctx, &record, record.IsObsolete || isReplaced)
 		if err != nil {
@@ -117,9 +116,9 @@ func (r *replay) records(ctx context.Context) iter.Seq2[skipped.Record, error] {
 // is a pointer to an event in another stream.
 type failedEvent struct{ received, target eventinfo.Name }
 
-// identify returns a map key for a failed event. If the event came through a link (a pointer in another stream), the
-// key names both. The event alone is not unique, because two links can point to it. The link's number is not unique
-// either, because copying a stream to a new server can renumber its links.
+// identify returns a unique map key for a failed event. We may have received the event as a link, which is a pointer
+// from another stream. The key therefore names both the link and its target. Neither is unique alone: two links can
+// share a target, and copying a stream to a new server can renumber its links.
 func identify(f *skipped.Failure) failedEvent {
 	return failedEvent{received: eventinfo.Name{Stream: f.Stream, Number: f.Number}, target: eventinfo.Target(&f.Event)}
 }
@@ -138,11 +137,10 @@ func (r *replay) newestRecords(ctx context.Context, last int64) (map[failedEvent
 	return newest, nil
 }
 
-// passedByListener returns a function that gives, for a partition, the position up to which we may retry events.
+// passedByListener tells us which skipped events are safe to retry: those up to each partition's saved checkpoint.
 //
-// A listener can skip an event and crash before saving its checkpoint. It then gets the event again after the restart,
-// so a retry here would apply the event twice. To prevent that, the limit is the saved checkpoint. Handlers without
-// transactions must tolerate repeats anyway, so they have no limit.
+// The listener will itself receive any later event again when it resumes, so a retry would apply that event twice.
+// Handlers without transactions must tolerate duplicates, so for them every event is safe.
 func (r *replay) passedByListener(ctx context.Context) (func(partition string) eventstore.Checkpoint, error) {
 	stored := []eventstore.Checkpoint{eventstore.End}
 	var err error
@@ -155,15 +153,18 @@ func (r *replay) passedByListener(ctx context.Context) (func(partition string) e
 				return at
 			}
 		}
-		return stored[0] // the event was skipped before partitions existed, and they all began at one checkpoint
+		// No partition matches, so the event was skipped before the listener was partitioned. Any checkpoint will do,
+		// because all partitions started from the same position.
+		return stored[0]
 	}, err
 }
 
-// warnOfOrder warns that a replayed event may have overwritten the effects of newer events. We can rule that out only
-// if order matters just within each stream (the default Config.Key), and the event is still the last in its stream.
+// warnOfOrder logs that a late retry of a skipped event may have overwritten newer data. It stays quiet if it can tell
+// that no newer event has the same ordering key.
 func (r *replay) warnOfOrder(ctx context.Context, f *skipped.Failure) {
 	name := eventinfo.Target(&f.Event)
 	end, err := r.cfg.EndOf(ctx, name.Stream)
+	// The default ordering key is the stream name, so the last event of a stream has no newer event with its key.
 	if err != nil || !r.cfg.HasDefaultKey || ordering.After(end, eventstore.After(name.Number)) {
 		r.cfg.Logger.WarnContext(ctx, "a listener replayed an event out of order", slog.String("listener", r.cfg.Name),
 			slog.String("event", name.String()),
@@ -234,8 +235,8 @@ func (r *replay) replayNext(ctx context.Context, record *skipped.Record, isObsol
 	return r.saveAndTruncate(ctx)
 }
 
-// saveAndTruncate saves our position in the list of skipped events, and deletes the entries that we have replayed. It
-// runs even if ctx is done. If listeners share the list, deletion stops at the first entry of another listener.
+// saveAndTruncate saves our position in the list of skipped events, and deletes the entries that we are done with. It
+// runs even if ctx is done.
 func (r *replay) saveAndTruncate(ctx context.Context) error {
 	last, cancel := context.WithTimeout(context.WithoutCancel(ctx), timing.LastSave)
 	defer cancel()
@@ -245,9 +246,8 @@ func (r *replay) saveAndTruncate(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		// Another listener shares this stream of failure records, and truncating it would delete that listener's
-		// records too. So we mark the records that we have replayed as obsolete instead, which makes readers ignore
-		// them.
+		// Mark our replayed entries as obsolete, so that readers ignore them. We cannot just truncate the list, because
+		// it also has entries that another listener still needs.
 		if r.hasForeign {
 			_, err := r.failures.Invalidate(last, ordering.NextNumber(r.point.Checkpoint), eventstore.Start)
 			if err != nil {

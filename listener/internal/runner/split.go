@@ -25,25 +25,23 @@ func (r *run) split(ctx context.Context) error {
 		return err
 	}
 
-	// Old partitions may still be running, for example if a failover made the store forget them. To fence them off, the
-	// new partitions get an epoch (a fencing token) that no old partition can have. A partition increments its epoch
-	// once, when it first starts, so an old partition may yet reach the stored maximum plus one. We therefore add two.
+	// Pick an epoch (a fencing token) higher than any that old partitions can have, in case some are still running.
+	// Adding one is not enough, because each partition increments its own epoch once, when it first starts.
 	epochs, err := r.storedEpochs(ctx)
 	if err != nil {
 		return err
 	}
 	epoch := slices.Max(epochs) + 2
 
-	// If the store has no leases, nothing stops two instances from creating the partitions at the same time. Check that
-	// the other instance has not finished first, or we would overwrite the progress of its partitions.
+	// isUnsplit tests that nobody else has created the partitions, whose progress we would overwrite. If the store has
+	// no leases, another instance may be running this same code.
 	unsplit := checkpoints.State{At: r.point.Checkpoint, Held: r.heldQueue.ref()}
 	isUnsplit := func(stored checkpoints.State) bool {
 		isUnsaved := stored == checkpoints.State{} && !r.cfg.IsTx
 		return stored == unsplit || isUnsaved
 	}
-	// This write fails if the partitions exist already, and must come after we read the epochs. Otherwise another
-	// instance could create partitions between the two steps, and we would pick an epoch above theirs and so overwrite
-	// them.
+	// Fail if another instance has already created the partitions. Keep this check after the choice of our epoch.
+	// Otherwise we could pick a higher epoch than a concurrent instance, which would let us overwrite its partitions.
 	err = r.sink.replace(ctx, states.Entry{State: unsplit, Fingerprint: r.point.Fingerprint}, isUnsplit)
 	if err != nil {
 		return err
@@ -107,19 +105,17 @@ func (r *run) createPartition(ctx context.Context, number, epoch int) error {
 	return to.replace(ctx, first, func(stored checkpoints.State) bool { return stored.Epoch < epoch })
 }
 
-// raiseEpoch increments the epoch (a fencing token) of a new partition, to stop the partition if a failover erases the
-// record that the partitions exist. They would then be recreated at the old position, and whatever this partition had
-// committed would be applied twice. See docs/maintainers/listener.md, "Partitions: epochs".
+// raiseEpoch makes sure that a new partition stops if a database failover undoes its creation. Otherwise it would run
+// alongside its replacement, and events would be applied twice. See docs/maintainers/listener.md, "Partitions: epochs".
 func (r *Runner) raiseEpoch(ctx context.Context, store settings.Store, to sink, own *states.Own) (states.Own, error) {
-	// From now on, we can commit only while the store has the new epoch. A failover loses the newest writes first. So
-	// if it loses the older record that the partitions exist, it loses the new epoch too, and our commits fail.
+	// Increment our stored epoch, a fencing token that each of our commits checks. A failover loses the newest writes
+	// first. So it cannot undo this partition's creation without also undoing the increment, which stops our commits.
 	created := checkpoints.State{At: own.At.Checkpoint, Held: own.Held, Epoch: own.Epoch}
 	isUnchanged := func(stored checkpoints.State) bool { return stored == created }
 	err := to.replace(ctx, own.Expected().Next(own.At, own.Held), isUnchanged)
 	if err != nil {
 		return states.Own{}, err
 	}
-	// The write above does not protect us from an earlier failover, which may already have erased the record that the
-	// partitions exist. Reload the state, so that the caller stops this partition if that record is missing.
+	// Reload, to check that this partition still exists. A failover just before our write may have undone its creation.
 	return r.loadOwn(ctx, store)
 }

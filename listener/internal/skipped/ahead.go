@@ -49,8 +49,7 @@ func (l *Log) FindAhead(ctx context.Context, from eventstore.Checkpoint) (Ahead,
 	}
 
 	for _, record := range behind {
-		// Ignore an event that ReplayFailed has already retried. Its entry is still listed if that call was
-		// interrupted.
+		// Skip entries that were already replayed. An interrupted replay can leave them in the list.
 		if record.Event.Link.Number < ordering.NextNumber(replayed) {
 			continue
 		}
@@ -73,19 +72,19 @@ func (r Record) withoutData() Record { //nolint:gocritic // it changes its copy
 	return r
 }
 
-// notAfter takes records of skipped events, and returns those whose event is not after the given checkpoint. A listener
-// that resumes there will not receive those events again. To find them, we read the stream from the checkpoint on.
+// notAfter returns the records whose events are at or before the given checkpoint. It reads the stream from the
+// checkpoint on, and returns the records whose events never turn up.
 func (l *Log) notAfter(ctx context.Context, from eventstore.Checkpoint, records []Record) ([]Record, error) {
 	if from.IsStart() {
 		return nil, nil
 	}
 
-	// Identify each event by its stream and number. For a link (a pointer to an event), use the event that it points
-	// to. The link's own number is unreliable, because the stream may have been copied from another server and
-	// renumbered.
+	// nameOf identifies a record's event. If we received a link (a pointer to an event), use the link's target, because
+	// links can be renumbered when a stream is copied to another server.
 	isAll := l.cfg.Stream == eventstore.AllStreams
 	nameOf := func(r *Record) eventinfo.Name {
-		if isAll { // the global log delivers a link and its target as separate events, so we must tell them apart
+		// In the log of all streams, a link and its target both appear. Use the name of the one that we received.
+		if isAll {
 			return eventinfo.Name{Stream: r.Stream, Number: r.Number}
 		}
 		return eventinfo.Target(&r.Event)
@@ -95,7 +94,7 @@ func (l *Log) notAfter(ctx context.Context, from eventstore.Checkpoint, records 
 		missing[nameOf(&records[i])] = true
 	}
 
-	// We stop once all the events are found. That is usually soon, as a crash sets the checkpoint back only a little.
+	// Read until we have seen all the events. That is usually quick, as a restart rarely goes far back in the stream.
 	for e, err := range l.cfg.Client.ReadStream(ctx, l.cfg.Stream, from, l.cfg.PageOptions()...) {
 		if errors.Is(err, eventstore.ErrStreamNotFound) && !isAll {
 			break

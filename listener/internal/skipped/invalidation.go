@@ -15,14 +15,14 @@ import (
 
 // This file keeps a skipped event from being applied twice.
 //
-// A listener writes a failure record for each event that it skips, so that Listener.ReplayFailed can apply the event
-// later. If the listener restarts from a checkpoint before the event, the listener and ReplayFailed would each apply
-// it. So the listener first marks the record as obsolete. If the event fails again, the listener writes a new record.
+// A listener adds each event that it skips to a list, so that the user can replay the event later. Say the listener
+// then restarts from an older checkpoint. It will receive the event again, and a replay would apply it a second time.
+// So on startup, the listener marks such entries as obsolete. If the event fails again, it gets a new entry.
 
-// invalidationsKey is the stream metadata key that says which entries in the list of skipped events are obsolete.
+// invalidationsKey is the stream metadata key under which we store which skipped events must no longer be replayed.
 const invalidationsKey = "voidFailures"
 
-// invalidation marks a range of entries in the list of skipped events as obsolete, so that we do not retry them.
+// invalidation cancels the replay of some skipped events. Its fields select their entries in the list of such events.
 type invalidation struct {
 	Listener  string                `json:"listener"`
 	Before    int64                 `json:"before"`             // only entries numbered below this, not newer ones
@@ -65,8 +65,8 @@ func (list invalidationList) covers(r *metadata, number int64) bool {
 	})
 }
 
-// end returns the number at which the obsolete entries of a listener or partition end. No entry with this number or a
-// higher one has been marked as obsolete. The result is 0 if nothing was marked.
+// end returns an upper bound for the entries that a listener or partition has marked as obsolete. All of them have a
+// lower number.
 func (list invalidationList) end(listener, partition string) (end int64) {
 	for _, v := range list {
 		if v.concerns(listener, partition) {
@@ -79,11 +79,11 @@ func (list invalidationList) end(listener, partition string) (end int64) {
 // ErrObsolete is the error of a Guard whose event needs a new record.
 var ErrObsolete = errors.New("another instance has started and made the record void")
 
-// checkNotInvalidated returns ErrObsolete if the entry that we just wrote for a skipped event may have been canceled.
+// checkNotInvalidated returns ErrObsolete if another instance may have canceled the retry of the event that we skipped.
 func (l *Log) checkNotInvalidated(ctx context.Context, expected int64) error {
 	m, err := l.cfg.Client.Metadata(ctx, l.stream, l.cfg.CallOptions...)
-	// An instance that starts up cancels the entries of events that it will receive again, which extends the canceled
-	// range. So check that the range still ends where it did just before we wrote our entry.
+	// Check whether any retries were canceled since just before we listed our event. An instance that starts up can
+	// cancel them, and that changes this number in the metadata. Ours may be among them, so assume that it is.
 	if err == nil && invalidationsOf(&m).end(l.cfg.Name, l.cfg.PartitionName()) != expected {
 		err = ErrObsolete
 	}

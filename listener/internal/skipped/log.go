@@ -53,8 +53,8 @@ func (l *Log) Add(ctx context.Context, e eventstore.ResolvedEvent, attempts int,
 	}
 
 	return func(ctx context.Context, at eventstore.Checkpoint) error {
-		// If the stored checkpoint is already past the failed event, it no longer matters whether our entry is still
-		// valid. Whoever moved the checkpoint has either handled the event or made sure that it is listed for a retry.
+		// Skip the check if the stored checkpoint is already past the event. Whoever moved it there has either handled
+		// the event or listed it for a retry, so our entry no longer matters.
 		if eventinfo.IsPassed(&e, at) {
 			return nil
 		}
@@ -62,14 +62,14 @@ func (l *Log) Add(ctx context.Context, e eventstore.ResolvedEvent, attempts int,
 	}, nil
 }
 
-// append adds e to the list of skipped events. The entry is a link (a pointer to e), with the details of the failure as
-// metadata. If e is itself a link, we point to its target, because the server does not resolve a link to a link.
+// append adds e to the list of skipped events. It stores a link (a pointer) to the event, with m as the link's
+// metadata. The server cannot follow a link to a link, so we always point to the actual event.
 func (l *Log) append(ctx context.Context, id uuid.UUID, e *eventstore.ResolvedEvent, m metadata) (err error) { //nolint:gocritic // it is only encoded
 	record := eventstore.EventData{ID: id, Type: eventinfo.LinkType, Data: []byte(eventinfo.Target(e).String())}
 	if e.Event == nil {
-		record.Data = e.Link.Data // e is a link without a target; copy its text unparsed, as it may be malformed
+		record.Data = e.Link.Data // e is a broken link; copy its text as is, because it may not even parse
 	}
-	// A link to a deleted event can break built-in projections on old servers, so store the entry as an ordinary event.
+	// If the event was deleted, do not mark our entry as a link. Dangling links can break projections on old servers.
 	if l.isRemoved(ctx, eventinfo.Target(e)) {
 		record.Type = checkpoints.RemovedType
 	}
@@ -94,7 +94,7 @@ func (l *Log) isRemoved(ctx context.Context, name eventinfo.Name) bool {
 	case len(page.Events) > 0 && page.Events[0].Original().Number == name.Number:
 		return false
 	}
-	return page.Last >= name.Number // if the stream ends before the event, we may just be reading a lagging replica
+	return page.Last >= name.Number // an event beyond the stream's end may just not be replicated yet
 }
 
 // describe returns the details to store about a failed event. An event that was skipped earlier can fail again during
@@ -119,9 +119,8 @@ func (l *Log) describe(e *eventstore.ResolvedEvent, attempts int, cause error) m
 // idOf returns the ID under which to log e's failure. The same failure normally gets the same ID, and the server
 // ignores a write that repeats an ID. So resending the write after a lost reply does not log the failure twice.
 func (l *Log) idOf(ctx context.Context, e *eventstore.Event, truncateBefore, invalidatedEnd int64) (uuid.UUID, error) {
-	// The same event can fail again after its old entry was deleted, replayed or marked as obsolete. It then needs a
-	// new ID, or the server would drop the write as a duplicate. So we hash in a value that changes in each of those
-	// cases.
+	// Give the event a new ID if it fails again later, or the server would drop the new entry as a duplicate. To do so,
+	// we hash in values that change when the old entry is deleted, replayed or marked as obsolete.
 	name := fmt.Appendf(nil, "%q %q %q %d %d", l.stream, l.cfg.Name, e.Stream, e.Number, truncateBefore)
 	replayed, err := l.cfg.Store.Load(ctx, l.cfg.ReplayName())
 	switch {

@@ -22,21 +22,23 @@ type statements struct {
 	server string // query for a value that changes when the server crashes, restarts or fails over
 	// startTime queries only the server's start time, for roles that lack permission for full crash detection. It
 	// reveals a restart or a failover, but not PostgreSQL's recovery from the crash of one of its processes.
-	startTime        string
-	mayIdentify      string // asks whether our database role may run statements.server
-	mayDelete        string // asks whether our database role may delete rows
-	isLocked         string // asks whether a row is locked; it locks a free row, so it also sets the idle timeout
+	startTime   string
+	mayIdentify string // asks whether our role has permission to run the query that detects crashes
+	mayDelete   string // asks whether our database role may delete rows
+	// isLocked tests whether a row is locked, by trying to lock it. That may leave us holding the lock, so it also sets
+	// an idle timeout, which frees the lock if we hang.
+	isLocked         string
 	terminateStalled string // ends a stalled session that has locked a row, and reports whether it did
 
 	// These statements run only after the transaction has locked the row:
 	save, saveWithID string // save a checkpoint, without or with its event ID, and renew the lease if it is ours
-	forget, clean    string // clear a checkpoint, and delete its row unless the row has a fencing token
+	forget, clean    string // forget clears a checkpoint; clean deletes its row if that was never leased
 	acquire, renew   string
 	release          string
 }
 
-// endedByHandler is the error text for a handler that has itself committed or rolled back our transaction. Plain SQL
-// cannot raise errors, so the save statement casts this text to a number. PostgreSQL's error then quotes the text.
+// endedByHandler is the error text for a handler that has committed or rolled back our transaction. It must also be
+// recognizable inside a PostgreSQL error, because our save statement reports that mistake by quoting this text.
 const endedByHandler = "the handler commits or rolls back the transaction"
 
 var (
@@ -65,15 +67,15 @@ func newStatements(quoted string, isSQLite bool) statements {
 		for n := 1; !isSQLite && strings.Contains(text, "?"); n++ {
 			text = strings.Replace(text, "?", "$"+strconv.Itoa(n), 1)
 		}
-		return strings.ReplaceAll(text, "{table}", quoted) // do this after numbering the "?", as a schema name may have one
+		// Insert the table name last, so that a "?" in its schema name is not mistaken for a placeholder.
+		return strings.ReplaceAll(text, "{table}", quoted)
 	}
 
 	const (
 		columns = `SELECT checkpoint, owner, token, expires, {now}`
 		named   = ` FROM {table} WHERE name = ?`
-		// A save must fail if the handler has ended our transaction, so the statement below checks that the transaction
-		// ID is unchanged. Plain SQL has no RAISE. To fail on a mismatch, the statement casts a non-numeric string to
-		// BIGINT.
+		// insert fails on purpose if the transaction ID has changed, which means that the handler has committed or
+		// rolled back our transaction. Plain SQL cannot raise an error, so we provoke one by casting text to BIGINT.
 		insert = `INSERT INTO {table} AS stored (name, checkpoint, expires)
 			VALUES (?, ?, CAST(CASE WHEN {transaction} = ? THEN '0' ELSE '` + endedByHandler + `' END AS BIGINT))`
 		orUpdate = ` ON CONFLICT (name) DO UPDATE SET checkpoint = excluded.checkpoint,
@@ -110,10 +112,11 @@ func newStatements(quoted string, isSQLite bool) statements {
 		save:       in(insert + orUpdate),
 		saveWithID: in(insert + `, (?, ?, 0)` + orUpdate),
 		forget:     in(`UPDATE {table} SET checkpoint = NULL WHERE name = ? AND checkpoint IS NOT NULL`),
-		clean:      in(`DELETE` + named + ` AND token = 0`), // a row that was ever leased must keep its fencing token
-		acquire:    in(`UPDATE {table} SET owner = ?, token = ?, expires = {now} + ? WHERE name = ?`),
-		renew:      in(`UPDATE {table} SET expires = {now} + ? WHERE name = ?`),
-		release:    in(`UPDATE {table} SET owner = '', expires = 0 WHERE name = ?`),
+		// clean spares rows that were ever leased, because their fencing token must not be lost.
+		clean:   in(`DELETE` + named + ` AND token = 0`),
+		acquire: in(`UPDATE {table} SET owner = ?, token = ?, expires = {now} + ? WHERE name = ?`),
+		renew:   in(`UPDATE {table} SET expires = {now} + ? WHERE name = ?`),
+		release: in(`UPDATE {table} SET owner = '', expires = 0 WHERE name = ?`),
 	}
 }
 

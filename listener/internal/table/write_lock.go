@@ -27,8 +27,8 @@ type writeLock struct {
 
 func newWriteLock() *writeLock { return &writeLock{isLocked: make(chan struct{}, 1)} }
 
-// lock acquires the mutex. If our writes have kept SQLite busy for too long, it then sleeps while holding the mutex, so
-// that the application can write. If ctx is done first, lock returns an error and the mutex is not held.
+// lock acquires the mutex, or returns an error if ctx is done first. After a long stretch of writes it also sleeps
+// briefly, to give the application a turn at SQLite's only write lock.
 func (w *writeLock) lock(ctx context.Context) error {
 	select {
 	case w.isLocked <- struct{}{}:

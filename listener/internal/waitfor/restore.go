@@ -18,29 +18,29 @@ import (
 // before the restore can thus be past new events that the listener has never handled. So before WaitFor trusts a
 // checkpoint, it verifies that the checkpoint still matches the server's log.
 
-// recordPassed finds the WaitFor calls whose event the listener has passed, and sets their passedBy field. It returns
-// the calls that must wait until the server confirms that no restore from a backup has invalidated the checkpoint.
+// recordPassed records which waiters' events the listener's checkpoint has passed. It returns the waiters for which we
+// must still verify that checkpoint, because a restore from backup may have made it invalid.
 func (g *waitScope) recordPassed(list []*waiter, fingerprint history.Fingerprint) (unchecked []*waiter) {
 	for _, w := range list {
 		if !w.isPassed() {
 			continue
 		}
 
-		// A server can confirm a checkpoint only once its log reaches that far. So keep the earliest checkpoint that is
-		// past the awaited event. If we always took the latest, a lagging replica might never be able to confirm it.
+		// Remember the first checkpoint that passed the awaited event, not the latest. We will ask a server to verify
+		// it, and a lagging replica might never catch up with a checkpoint that keeps moving.
 		if w.passedBy.IsStart() || !ordering.After(w.at, w.passedBy) {
 			w.passedBy = w.at
-			// To detect a restored backup, we will ask the server for the listener's last event. fingerprint is zero if
-			// that event is unknown, or if the connection that delivered it is still open, which rules out a restore.
+			// Remember which event the checkpoint ends at, to check that the server still has it. The value is zero if
+			// the event is unknown, or arrived on a connection that is still open, which rules out a restore.
 			w.fingerprint = fingerprint
 		}
-		// The user chose Config.From, so it is valid even beyond the stream's end. Set w.end so that isOver accepts it.
+		// Trust the starting position that the user configured, even if it is beyond the end of the stream.
 		if w.at == g.cfg.From {
 			w.end = w.at
 		}
 		if !w.isOver() || !w.fingerprint.IsZero() {
-			// The database may have been restored from a backup. Clear w.end to keep the call waiting until we have
-			// checked.
+			// Keep this call waiting until we have verified the checkpoint, which may predate a restore from backup.
+			// Clearing w.end does that, because no checkpoint beyond w.end is trusted.
 			w.end = eventstore.Start
 			unchecked = append(unchecked, w)
 		}
@@ -48,11 +48,11 @@ func (g *waitScope) recordPassed(list []*waiter, fingerprint history.Fingerprint
 	return unchecked
 }
 
-// checkWithinStream verifies that each waiter's checkpoint is still valid, which it may not be after a backup restore.
+// checkWithinStream verifies that the waiters' checkpoints match the server's data, which a restore can change.
 func (g *waitScope) checkWithinStream(ctx context.Context, list []*waiter, isFingerprintRead map[history.Fingerprint]bool) error {
 	byMark := make(map[history.Fingerprint][]*waiter)
 	for _, w := range list {
-		if isFingerprintRead[w.fingerprint] { // the search found the checkpoint's last event, so the checkpoint is valid
+		if isFingerprintRead[w.fingerprint] { // we have just read the checkpoint's last event, so no check is needed
 			w.end = eventstore.End
 		} else {
 			byMark[w.fingerprint] = append(byMark[w.fingerprint], w)
@@ -61,8 +61,8 @@ func (g *waitScope) checkWithinStream(ctx context.Context, list []*waiter, isFin
 
 	marks := slices.Collect(maps.Keys(byMark))
 	errs := make([]error, len(marks))
-	// The callback returns nil, because an error would cancel the other checks. A lagging replica may lack the events
-	// needed to verify the newest checkpoint, and yet be able to verify the older ones.
+	// Collect the errors rather than return them, so that one failed check does not cancel the others. A lagging
+	// replica may fail on the newest checkpoint and still verify the older ones.
 	_ = observe.InEach(ctx, len(marks), func(ctx context.Context, i int) error {
 		errs[i] = g.checkWaiters(ctx, byMark[marks[i]], marks[i])
 		return nil
@@ -70,8 +70,8 @@ func (g *waitScope) checkWithinStream(ctx context.Context, list []*waiter, isFin
 	return cmp.Or(errs...)
 }
 
-// checkWaiters verifies that no restore from a backup has invalidated the checkpoint that the given WaitFor calls rely
-// on. The checkpoint is valid if the server still has the last event before it, which fingerprint identifies.
+// checkWaiters verifies that the waiters' checkpoint is still valid, which it may not be after a restore from backup.
+// fingerprint identifies the last event before the checkpoint, and we ask the server whether it still has that event.
 func (g *waitScope) checkWaiters(ctx context.Context, list []*waiter, fingerprint history.Fingerprint) error {
 	const advice = "if the database was restored, correct the read model and the checkpoint"
 	at := eventstore.Start
@@ -84,16 +84,15 @@ func (g *waitScope) checkWaiters(ctx context.Context, list []*waiter, fingerprin
 	switch result {
 	case history.Changed:
 		for _, w := range list {
-			// Forget the invalid checkpoint, or we would keep checking it even after the user has stored a corrected
-			// one.
+			// Forget the invalid checkpoint, so that we pick up a new one once the user has corrected it.
 			w.passedBy = eventstore.Start
 		}
 		return fmt.Errorf("%w; %s", err, advice)
 	case history.Same:
 		end = eventstore.End
 	case history.Gone:
-		// We cannot look up the last event that the listener read, because that event was deleted or we lack its ID.
-		// Settle for a weaker check, that the checkpoint is not beyond the end of the stream.
+		// The event at the checkpoint is deleted or unknown, so we cannot compare it. Instead, just check that the
+		// stream reaches as far as the checkpoint.
 		end, err = stream.End(ctx, at)
 	case history.Unknown, history.Unreached:
 	}

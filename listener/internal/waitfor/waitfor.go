@@ -119,8 +119,8 @@ func (w *Waits) checkFollows(stream string) error {
 	category, isCategory := strings.CutPrefix(followed, "$ce-")
 	switch {
 	case stream == followed && strings.HasPrefix(stream, "$"):
-		// A system stream such as $ce-order holds links to events in other streams. The listener's filter is applied to
-		// the names of those other streams, so skip the check below, which would apply it to the name "$ce-order".
+		// Don't test this stream's name against the listener's filter. A system stream such as $ce-order only points to
+		// events in other streams, and the filter applies to the names of those.
 		return nil
 	case stream == followed || followed == eventstore.AllStreams || strings.HasPrefix(followed, "$et-"):
 	case isCategory && strings.HasPrefix(stream, category+"-"):
@@ -139,14 +139,14 @@ func (w *Waits) checkFollows(stream string) error {
 	return err
 }
 
-// waitForEvent waits for the checkpoints to pass an event, and then confirms that the event was not skipped or lost.
+// waitForEvent blocks until the listener has moved past an event, and then checks that it was not skipped or lost.
 func (g *waitScope) waitForEvent(ctx context.Context, template *waiter) error {
 	list := make([]*waiter, len(g.runners))
 	for i, r := range g.runners {
 		w := *template
 		w.runner = r
-		// If the awaited event was deleted, the call is set to give up at once. But a listener that is subscribed may
-		// have received the event before the deletion, so give it some time to handle the event.
+		// Allow extra time for a deleted event if the listener is subscribed. It may have received the event just
+		// before the deletion, and still be about to handle it.
 		if w.removed != nil && r.Tracker.Snapshot().IsSubscribed {
 			w.giveUpAt = w.giveUpAt.Add(missingTimeout)
 		}
@@ -244,8 +244,7 @@ func (g *waitScope) readWritten(ctx context.Context, name eventinfo.Name) (*even
 		case len(page.Events) > 0 && page.Events[0].Original().Number == name.Number:
 			return &page.Events[0], nil
 		case page.Last >= name.Number: // the event was written, but cannot be read
-			// If the listener recently received the event, do not retry. WaitFor can then confirm the event without
-			// reading it.
+			// If the listener remembers receiving the event, don't retry the read. Its memory is proof enough.
 			_, isKnown := g.lookUpRecent(name, time.Time{})
 			if err == nil || isKnown || time.Since(start) >= restoreTimeout {
 				return nil, errDeleted
