@@ -98,7 +98,7 @@ func (s GroupSettings) ForCreate() persistent.Settings {
 
 	timeout, checkpointAfter := s.MessageTimeout, s.CheckpointAfter
 	if timeout == 0 || timeout == longestTimeout {
-		timeout = persistent.Never // groups created by older releases of this library use 0 for "no timeout"
+		timeout = persistent.Never // Older releases of this library stored "no timeout" as 0, so accept both forms.
 	}
 	if checkpointAfter == 0 {
 		checkpointAfter = persistent.Never
@@ -173,12 +173,13 @@ type settings struct {
 	Strategy        string `json:"namedConsumerStrategy"`
 }
 
-// eventNumber returns an event number from a group's statistics, or -1 if the server means "there is no such event".
+// eventNumber corrects an event number in a consumer group's statistics. It returns -1 if there is no such event.
+// For a group on $all, which has no event numbers, it changes nothing.
 func (g *group) eventNumber(number int64, texts ...json.RawMessage) int64 {
-	// Newer servers send the number twice, as an integer and as a string. When they have no event to report, the
-	// integer is a misleading 0, so we look at the string, which is then null.
+	// Newer servers report "no event" as the number 0, which looks like a stream's first event. They also send the
+	// number as a string, and that is null for "no event", so check the string.
 	for _, text := range texts {
-		if string(text) == "null" && g.Stream != eventstore.AllStreams { // -1 does not apply to $all, which has no numbers
+		if string(text) == "null" && g.Stream != eventstore.AllStreams {
 			return -1
 		}
 	}

@@ -68,7 +68,7 @@ type measurement struct {
 	where        eventstore.Filter     // the server-side filter of a group on $all
 	origin       eventstore.Checkpoint // where to start counting the backlog; eventstore.End if unknown
 	writtenAt    time.Time             // when the checkpoint was written; zero if there is none
-	hasWrittenAt bool                  // is true if we could read the checkpoint, or learned that there is none
+	hasWrittenAt bool                  // false if we could not find out when, or whether, a checkpoint was written
 }
 
 // measure fills in a group's lag, checkpoint, filter and the time of its oldest waiting event. If a read fails, the
@@ -78,7 +78,8 @@ func (r *reader) measure(ctx context.Context, g *Group) {
 	start, countable := m.readSettings()
 	m.readCheckpoint(ctx, start)
 
-	// The server does not say how far a consumer group has read its stream, so we infer that from other statistics.
+	// To count a consumer group's backlog, we need to know how far it has read. The server does not report that, so the
+	// cases below infer it from the last event that the server has seen for the group.
 	known, hasKnown := g.lastKnown()
 	switch {
 	case !countable:
@@ -87,8 +88,8 @@ func (r *reader) measure(ctx context.Context, g *Group) {
 	case g.isLive(): // the group has caught up, so it has read every event
 		m.findOldest(ctx, known)
 	case hasKnown && g.LiveBuffer == 0 && g.Settings.LiveBuffer > 0:
-		// The consumer group is catching up on old events, and no new event waits in its buffer on the server. In this
-		// case, the server's "last known event" statistic is the last event that the group read. The rest are unread.
+		// The consumer group is still reading old events, and known is the last one that it has read. (We can rely on
+		// that only while no new event is buffered for the group.) So count the events after known as unread.
 		unread := m.span(ctx, known, eventstore.End, backlog.DefaultLimit)
 		g.lag = lagRange{lower: g.inMemory() + unread.count, upper: g.inMemory() + unread.count, hasUpper: unread.complete}
 		m.findOldest(ctx, known)
@@ -96,9 +97,8 @@ func (r *reader) measure(ctx context.Context, g *Group) {
 			g.OldestWaiting = unread.created(0)
 		}
 	case hasKnown && g.LiveBuffer > 0:
-		// New events are buffered for the consumer group, so the server's "last known event" is the newest of them, not
-		// the last event that the group read. Estimate the backlog by counting from the checkpoint to that newest
-		// event.
+		// Count the backlog from the consumer group's checkpoint, because we cannot tell how far it has read. In this
+		// case, known is just the newest event that has arrived for the group, so it marks the end of the backlog.
 		m.fromCheckpoint(ctx, known)
 	default: // we cannot tell how far the consumer group has read, for example because it has not started reading
 		m.fromCheckpoint(ctx, eventstore.End)
@@ -113,7 +113,9 @@ func (m *measurement) readSettings() (start eventstore.Checkpoint, countable boo
 	}
 
 	stored := m.reader.config(m.Group)
-	if stored == nil { // on $all, we cannot count the backlog without knowing which events the group's filter selects
+	// Without the stored settings, we do not know the group's filter. Only groups on $all (the log of all streams) have
+	// filters, so we can still count the backlog of any other group.
+	if stored == nil {
 		return eventstore.End, m.Stream != eventstore.AllStreams
 	}
 	if m.summary {
@@ -158,38 +160,39 @@ func (m *measurement) readCheckpoint(ctx context.Context, start eventstore.Check
 func (m *measurement) fromCheckpoint(ctx context.Context, end eventstore.Checkpoint) {
 	from, hasOrigin := m.origin, !m.origin.IsEnd()
 	if !hasOrigin {
-		// We do not know where the consumer group started, so count only the events that the server has buffered for
-		// it. Those were appended after the group was created, so they cannot precede its start.
+		// We do not know where the backlog begins, so count only the part that we are sure of: the newest events, which
+		// the server has buffered for this consumer group since the group was created.
 		from = m.newest(ctx, end, m.LiveBuffer)
 	}
 	s := m.span(ctx, from, end, backlog.DefaultLimit)
 	if !hasOrigin && m.hasWrittenAt && m.writtenAt.IsZero() && m.Processed == 0 {
-		// This consumer group began at the end of the stream and has delivered nothing, so the server's buffer holds
-		// its whole backlog. Our count of that buffer is then exact, unless the buffer is full and may have dropped
-		// events.
+		// This consumer group has delivered nothing yet, and wants only events that are newer than itself. The server
+		// buffers all of those, so counting the buffer gives the whole backlog. The exception is a full buffer, which
+		// may have dropped events.
 		hasOrigin = s.count == m.LiveBuffer && s.count < int64(m.Settings.LiveBuffer)
 	}
 
 	finished, inOrder := m.maxFinished(), m.maxFinishedInOrder(s)
-	// If no message awaits an ack or a retry, the processed events form one unbroken run after the checkpoint. That run
-	// has at most inOrder events, because a longer run would have made the server advance the checkpoint.
+	// Lower our estimate of the events processed since the checkpoint. With no message outstanding, the processed
+	// events have no gaps between them. The server moves the checkpoint once more than inOrder events in a row are
+	// processed, so there cannot be more than that.
 	if hasOrigin && m.unfinished() == 0 && !m.summary && !m.isPinned() {
 		finished = min(finished, inOrder)
 	}
 	m.lag.lower = s.count - finished
 
-	// For a consumer group with a filter, the server can save a checkpoint beyond events that are still unprocessed. We
-	// count from the checkpoint and would miss those events, so the real backlog may be larger than our count.
+	// Don't promise an upper bound for a consumer group that has a filter. The server can move such a group's
+	// checkpoint past unprocessed events, and we count only the events after the checkpoint.
 	m.lag.hasUpper = hasOrigin && s.complete && m.Filter == ""
-	// Our count omits deleted events, but those that are already in the server's memory may still add to the backlog.
+	// Allow for deleted events (s.hidden). The server may have loaded them before the delete, and still deliver them.
 	m.lag.upper = s.count + min(s.hidden, m.inMemory())
 	switch {
 	case !m.lag.hasUpper:
 	case m.summary:
 		m.lag.hasUpper = s.hidden == 0 && !m.mayHaveReplayed(ctx)
 	case m.unfinished() > 0 && (m.Processed == 0 || m.mayHaveReplayed(ctx)):
-		// Dead letters may have been requeued. We count from the checkpoint, so we miss those that are older. Any of
-		// the unacknowledged messages could be such a dead letter, so add them all to the backlog's upper bound.
+		// Add the unacknowledged messages to the upper bound, because they may be dead letters that someone requeued.
+		// Those can be older than the checkpoint, and we have counted only the events after it.
 		m.lag.upper += m.unfinished()
 	}
 
@@ -204,16 +207,17 @@ func (m *measurement) fromCheckpoint(ctx context.Context, end eventstore.Checkpo
 	}
 }
 
-// maxFinished estimates, erring high, how many events a consumer group has acked or dead-lettered since its checkpoint.
+// maxFinished estimates how many events a consumer group has processed since its last checkpoint. An event counts once
+// it is acknowledged or dead-lettered. The estimate errs on the high side.
 func (m *measurement) maxFinished() int64 {
-	// If each event must go to a fixed consumer, server 26.1 also uses the retry queue for events whose consumer is
-	// busy. m.Processed counts only deliveries and so excludes those events. Do not subtract the retry queue from it.
+	// Take all deliveries, and subtract only those in flight. We normally subtract the retry queue too. But when events
+	// are pinned to consumers, server 26.1 also puts events there that it has never delivered, because their consumer
+	// is busy.
 	if m.isPinned() && m.Processed > 0 {
 		return m.Processed - int64(m.InFlight)
 	}
-	// m.Processed is the number of deliveries since the consumer group last resumed from its checkpoint. We assume that
-	// they all succeeded, except those in flight or queued for a retry. The result can be negative, because requeued
-	// dead letters join the retry queue without counting as deliveries yet.
+	// Take all deliveries since the consumer group last started, and subtract the messages that await an ack or a
+	// retry. The result can be negative, because a requeued dead letter awaits a retry before it counts as a delivery.
 	return m.Processed - m.unfinished()
 }
 
@@ -224,18 +228,19 @@ func (m *measurement) isPinned() bool { return strings.HasPrefix(m.Settings.Stra
 // checkpointDelay is how long we allow a server to write a checkpoint that is due: its one-second timer plus a margin.
 const checkpointDelay = 2 * time.Second
 
-// maxFinishedInOrder returns how many events in a row, at most, a consumer group can have processed since its last
-// checkpoint. s describes the events that follow the checkpoint.
+// maxFinishedInOrder returns an upper bound on how far a consumer group has got past its last checkpoint. It counts
+// only consecutive processed events, up to the first unprocessed one. s is the range of events after the checkpoint.
 func (m *measurement) maxFinishedInOrder(s span) int64 {
 	if m.Settings == (GroupSettings{}) {
 		return s.count
 	}
 
-	// The MaxCheckpoint setting is a number of events. Once that many in a row are processed, the server writes a new
-	// checkpoint. So fewer than that many in a row can have been processed since the latest checkpoint.
+	// The server saves a new checkpoint as soon as MaxCheckpoint consecutive events are processed. So fewer than
+	// that many in a row can have been processed since the last checkpoint.
 	limit, wait := m.Settings.MaxCheckpoint, m.Settings.CheckpointAfter+checkpointDelay
 	if m.hasWrittenAt && m.Settings.CheckpointAfter > 0 && time.Since(m.writtenAt) > wait && time.Since(s.created(0)) > wait {
-		// The checkpoint interval has passed, so the server now needs only MinCheckpoint events to write a checkpoint.
+		// A checkpoint is due by now, and the server would have saved one if MinCheckpoint events in a row were
+		// processed. It has not, so the run of processed events is shorter than that.
 		limit = min(limit, m.Settings.MinCheckpoint)
 	}
 	return int64(max(limit-1, 0))
@@ -253,7 +258,7 @@ func (m *measurement) lastReplay(ctx context.Context) (*eventstore.Event, error)
 	return m.reader.event(ctx, "$$"+ParkedStream(m.Stream, m.Name), lastEvent)
 }
 
-// useReplayTime sets OldestWaiting for a backlog that consists of requeued dead letters, using the time of the requeue.
+// useReplayTime dates the oldest waiting message to the moment when the group's dead letters were last requeued.
 func (m *measurement) useReplayTime(ctx context.Context) {
 	replay, _ := m.lastReplay(ctx)
 	if replay != nil {
@@ -261,8 +266,8 @@ func (m *measurement) useReplayTime(ctx context.Context) {
 	}
 }
 
-// findOldest sets OldestWaiting to the estimated write time of the oldest event that the server has loaded for a
-// consumer group, but that is still unprocessed. The caller passes in end how far the group has read its stream.
+// findOldest estimates when a consumer group's oldest unprocessed event was written, and sets OldestWaiting. The end
+// argument is how far the group has read its stream. Events after that are not considered.
 func (m *measurement) findOldest(ctx context.Context, end eventstore.Checkpoint) {
 	waiting := m.inMemory()
 	if waiting == 0 {
@@ -273,12 +278,12 @@ func (m *measurement) findOldest(ctx context.Context, end eventstore.Checkpoint)
 		return
 	}
 
-	// A settings change restarts the consumer group from its stored checkpoint. If a newer checkpoint was still being
-	// written at that moment, the newer checkpoint ends up ahead of what the group has read. Check for that.
+	// Check whether the checkpoint (origin) is ahead of what the consumer group has read (end), which makes it useless
+	// here. That happens if a settings change restarts the group while a checkpoint is still being written.
 	order, _ := m.origin.Compare(end)
 	if m.origin.IsEnd() || m.Filter != "" || order > 0 {
-		// We have no reliable checkpoint to count from. So if n events are waiting, guess that they are the last n
-		// events that the consumer group has read, and use the timestamp of the first of them.
+		// We cannot trust the checkpoint, so guess that the waiting events are the ones that were read most recently.
+		// If 10 are waiting, for example, use the timestamp of the 10th event from the end.
 		m.OldestWaiting = m.span(ctx, m.newest(ctx, end, waiting), end, 1).created(0)
 		return
 	}
@@ -288,8 +293,8 @@ func (m *measurement) findOldest(ctx context.Context, end eventstore.Checkpoint)
 	s := m.span(ctx, m.origin, end, limit)
 	switch {
 	case s.complete && s.count+s.hidden == 0:
-		// Messages are waiting, but the stream has no events after the consumer group's checkpoint. So the messages
-		// cannot be new events, and must be old dead letters that were requeued.
+		// The stream has no events after the checkpoint, so the waiting messages must be old dead letters that someone
+		// requeued. Report them as waiting since that moment.
 		m.useReplayTime(ctx)
 	case s.complete || s.count >= enough:
 		m.OldestWaiting = s.created(max(min(s.count-waiting, m.maxFinishedInOrder(s)), 0))

@@ -29,7 +29,7 @@ func (s span) created(i int64) time.Time {
 	return s.read(i)
 }
 
-// span counts the events between two checkpoints. end must be eventstore.End, or come from After or AfterPosition.
+// span counts the events between two checkpoints. end must be eventstore.End, or point after an event, not at it.
 func (m *measurement) span(ctx context.Context, from, end eventstore.Checkpoint, limit int64) span {
 	switch {
 	case from.IsEnd(): // the starting point is unknown, so nothing can be counted

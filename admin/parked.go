@@ -184,7 +184,8 @@ func (a *Admin) parkedOverHTTP(ctx context.Context, stream, name string, count i
 			EventID:     e.EventID,
 			EventType:   e.EventType,
 		}
-		if e.StreamID == "" { // the original event was deleted, so we have only its name, in the Title field
+		// The event behind this dead letter was deleted. Recover its stream and number from the entry's title.
+		if e.StreamID == "" {
 			m.Number = -1
 			if next, err := a.nextNumber(op, stream, page); err == nil {
 				m.Number = next - 1 - int64(i)
@@ -287,8 +288,8 @@ func (a *Admin) parkedRangeOverHTTP(ctx context.Context, op, stream, name string
 	return metadata.TruncateBefore, next, err
 }
 
-// viewParkedRange returns the event numbers of a consumer group's oldest and next dead letter, for servers that cannot
-// read streams over HTTP. They do not report the oldest number, so we have to page through all the dead letters.
+// viewParkedRange returns the number of a consumer group's oldest dead letter, and the number that the next will get.
+// It is for servers that cannot read streams over HTTP, where we must page through all dead letters to find the oldest.
 func (a *Admin) viewParkedRange(ctx context.Context, op, stream, name string) (oldest, next int64, err error) {
 	page, err := a.viewParked(ctx, op, stream, name, "head", maxParked, "")
 	if errors.Is(err, ErrNotFound) {

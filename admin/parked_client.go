@@ -118,7 +118,7 @@ func (r *reader) parkedRange(ctx context.Context, stream, name string) (oldest, 
 		return 0, 0, err
 	}
 	last, err := r.event(ctx, ParkedStream(stream, name), lastEvent)
-	if last == nil { // the read failed, or all dead letters were requeued after we read the oldest
+	if last == nil { // the read failed, or the dead-letter stream has just been emptied
 		return 0, 0, err
 	}
 	return first.Number, last.Number + 1, nil

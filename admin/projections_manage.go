@@ -126,7 +126,7 @@ func (a *Admin) UpdateProjection(ctx context.Context, name, source string, o Upd
 			Emit bool `json:"emitEnabled"`
 		}
 		err := leader.do(ctx, request{op: op, method: http.MethodGet, path: r.path + query("config", "yes"), into: &present})
-		// The gRPC API has an option for "leave unchanged", no_emit_options, but the server treats it as "off".
+		// Send the current value back. gRPC's own "leave unchanged" option, no_emit_options, wrongly disables emitting.
 		r.rpcOptions = wire.AppendBool(r.rpcOptions, 3, present.Emit)
 		return err
 	}
@@ -197,11 +197,11 @@ func (a *Admin) rejectEngine2(ctx context.Context, op, name string) error {
 		return err
 	}
 
-	// The status "Faulted" means either a crash or a query that never compiled. We want only crashes on version 2 of
-	// the server's projection engine, which report Epoch 0. A compile error reports -1, and only version 1 goes above
-	// 0.
+	// Recognize a projection that crashed after it had started. "Faulted" can also mean that its query never compiled,
+	// but Epoch is then -1. An Epoch above 0 is of no interest, because only the old projection engine reports one.
 	hasFailedWhileRunning := strings.Contains(p.Status, "Faulted") && p.Epoch == 0
-	// p has no Position. Version 1 of the projection engine sets one on loading, so if p is loaded, it uses version 2.
+	// Reject the projection if the server has loaded it. On version 1 of the projection engine, it would then have a
+	// position. It has none, so it must be on version 2.
 	if p.Running() || strings.Contains(p.Status, "Stopped") || hasFailedWhileRunning {
 		return a.failed(op, "", fmt.Errorf("%w: the projection reports no position, so it uses engine 2, "+
 			"which keeps its state after a reset and after a delete; create it under a new name instead", ErrUnsupported))

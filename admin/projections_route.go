@@ -52,7 +52,8 @@ func checkProjectionName(name string) error {
 	return nil
 }
 
-// misread matches names with a %XX escape or a dot segment. All servers unescape URL paths twice and normalize them.
+// misread matches projection names that a server would mistake for another name in a URL path, such as "a%41" or
+// "a/../b". All servers unescape the path twice, and resolve "." and ".." in it.
 var misread = lazy.Regexp(`%[[:xdigit:]]{2}|(^|/)\.\.?(/|$)`)
 
 // isPlain reports whether a projection name is safe in a URL path on every server version.
@@ -87,7 +88,7 @@ func (a *Admin) doProjection(ctx context.Context, r *projectionRequest) error {
 		return unsupported("engine 2", "26.1")
 	case isPlain(r.name) && !r.hasMetadata:
 		return a.do(ctx, r.request)
-	case info.IsAtLeast(22, 10, 0): // use gRPC: HTTP cannot carry projection metadata, and may garble the name
+	case info.IsAtLeast(22, 10, 0): // use gRPC, because this name or metadata cannot be sent safely over HTTP
 		return a.callLeader(ctx, r, info)
 	}
 

@@ -7,8 +7,8 @@ import (
 	"github.com/goeventstore/eventstore/typed"
 )
 
-// Go recompiles a generic type's methods for each type argument, so Store and FoldedStore only wrap non-generic code.
-// See the section "Fronts and cores" in docs/maintainers/aggregates.md.
+// To keep builds fast, Store and FoldedStore are thin wrappers around non-generic code. Go would otherwise compile all
+// of that code again for each type argument. See "Fronts and cores" in docs/maintainers/aggregates.md.
 
 // anyScopes is the non-generic implementation behind Store and FoldedStore. They hold it as an interface, because a
 // *scopes field would make every importing package compile the generic types inside it again.

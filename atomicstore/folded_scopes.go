@@ -49,7 +49,7 @@ func newFolded(client *eventstore.Client, stateType reflect.Type, cfg FoldedConf
 	return s, nil
 }
 
-// readEarlier answers a retry of a request that already succeeded. It loads the stored events and the state after them.
+// readEarlier rebuilds the result of a request that has already succeeded, so that its retry gets the same answer.
 func (r *request) readEarlier(ctx context.Context) (err error) {
 	r.stored = nil
 	span := engine.Span{First: r.earlier.First, Until: r.earlier.Last}

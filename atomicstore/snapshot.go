@@ -52,8 +52,8 @@ func checksum(description string) string {
 
 // hasStateType reports whether a snapshot was made from the current state type.
 func (s *scopes) hasStateType(v snapshotVersion) bool {
-	// The checksum of a state type covers the names of the types in it. Go 1.27 renamed json.RawMessage to
-	// jsontext.Value, and older releases of this library hashed the new name. Accept their checksum too.
+	// Accept a second checksum for the same type. Go 1.27 renamed json.RawMessage to jsontext.Value, which changed the
+	// checksum that older releases of this library wrote into their snapshots.
 	return v.State == s.version.State || v.State == checksum(jsonshape.WithV2Names(jsonshape.Describe(s.stateType)))
 }
 
@@ -61,9 +61,9 @@ func (s *scopes) snapshotStream(scope string) string { return s.snapshots + "-" 
 
 func (s *scopes) logger() *slog.Logger { return s.server.Client.Logger() }
 
-// foundSnapshot says whether a stream's latest snapshot is usable, a fallback, or unsafe. At most one field is set.
+// foundSnapshot is a stream's latest snapshot, classified by what we may do with it. At most one field is set.
 type foundSnapshot struct {
-	exact      *scopeState // is set if replaying the events with the current code would give the same state
+	exact      *scopeState // the snapshot's state, if it is fully compatible with the current code
 	lastResort *scopeState // the snapshot's state, if from another code version; used only if the events are gone
 	isPersonal bool        // is true if the snapshot may hold plaintext personal data, and so must be erased
 }

@@ -23,17 +23,16 @@ type scopeState struct {
 	isPartial bool              // an event was skipped or could not be decoded
 	progress  *snapshotProgress // tracks when the next snapshot is due; shared by all copies of this state
 
-	// earlierStates keeps a few older states. If a caller retries a request that already succeeded, we must return the
-	// state as of that request, so we take an older state and replay events up to that point.
+	// earlierStates keeps a few past states, for answering a retry of a request that has already succeeded. The retry
+	// must return the state as it was back then, and starting from a past state saves replaying the whole stream.
 	earlierStates engine.EarlierStates[*scopeState]
 }
 
 // snapshotProgress holds what is needed to decide when a stream's next snapshot is due, and to compute it.
 type snapshotProgress struct {
 	atomic.Int64 // the number of the last event that is in a snapshot, or -1
-	// The read field holds a state built only from events that we read from the server. We compute the next snapshot
-	// from it, because a snapshot needs the server's timestamps, and events that we appended are cached with local
-	// ones.
+	// read is the state from which we compute the next snapshot. It has only events that we read from the server. Our
+	// latest state will not do, because our own writes are in it with local timestamps instead of the server's.
 	read atomic.Pointer[scopeState]
 }
 
@@ -54,8 +53,8 @@ func (p *scopeState) copy() scopeState {
 func (s *scopes) addNew(p *scopeState, events []typed.Event[any]) {
 	for _, e := range events {
 		s.add(p, e, true)
-		// The state may now point to a slice or map inside the event. The event must not change, because we will return
-		// it to the caller or use it in a retry. Clearing ownsState makes the next update copy the state first.
+		// Make the next update work on a copy of the state. The state may have kept a slice or map from this event, so
+		// updating it in place could alter the event, which we still need for the caller or for a retry.
 		if s.guard != nil && engine.HasReferences(e.Value) {
 			p.ownsState = false
 		}
@@ -68,12 +67,11 @@ func (s *scopes) add(p *scopeState, e typed.Event[any], isNew bool) {
 	if s.window > 0 && p.earlierStates.IsDue(p.Last) {
 		older := *p
 		older.earlierStates = engine.EarlierStates[*scopeState]{}
-		// Keep the older state so that we can answer retried requests. We store it inside the current state, because
-		// the cache must evict both together when someone erases personal data that they contain.
+		// Keep this past state, so that a retried request can get its original result. It lives inside the current
+		// state, so that erasing personal data evicts both from the cache together.
 		p.earlierStates.Add(&older)
-		// p now shares its slices with older, so a slices.Insert in the application's code could shift older's
-		// elements. Clearing ownsState makes the next update clip p's slices first, which forces Insert to allocate a
-		// new array.
+		// Make the next update work on a copy of the state. Otherwise the application could change older too, for
+		// example with slices.Insert, because the two states share their slices.
 		p.ownsState = false
 	}
 
@@ -112,8 +110,8 @@ func (s *scopes) latest(ctx context.Context, scope string) (*scopeState, error) 
 			s.cache.Replace(stream, known, p) // cache partial progress too, so the next call need not redo it
 		}
 
-		// If events were deleted, make the next request reread the stream. A stale cached state normally shows up as a
-		// version conflict when we append, but deleting events does not change the stream's version.
+		// Some events were deleted, so invalidate the cached state. Otherwise the next request would use it without
+		// noticing, because a delete does not change the stream's version and so causes no conflict.
 		if engine.IsDeletion(err) {
 			s.cache.Invalidate(stream, func(cached *scopeState) *scopeState {
 				next := cached.copy()
@@ -130,8 +128,8 @@ const (
 	fromCache = iota
 	fromSnapshot
 	fromFirstEvent
-	fromLastResort // start from a snapshot that another version of the application wrote
-	fromRecreation // start from an empty state, because the stream was deleted and begins anew
+	fromLastResort // use a snapshot even though a different version of the application wrote it
+	fromRecreation // use an empty state, if the whole stream was deleted and so starts over
 )
 
 // stateAt computes a stream's state up to and including the given event number. The caller may pass an earlier state,
@@ -158,15 +156,15 @@ func (s *scopes) stateAt(ctx context.Context, scope string, known *scopeState, u
 			return nil, err
 		}
 
-		// A buggy Fold callback can corrupt cached states by modifying them in place. Once we have detected that bug,
-		// we must not start from the cached state.
+		// Don't start from the cached state if we have caught the application modifying states in place. That bug may
+		// have corrupted any state in the cache.
 		isCorrupted := func() bool { return start == known && s.cache.Purity.IsBroken() }
 		if start == nil || start.Last > until || isCorrupted() {
 			continue
 		}
 
 		p, err := s.advance(ctx, scope, start, until)
-		// We found the stream deleted, but it now has events, so someone recreated it between our reads. Try once more.
+		// Retry if someone has just recreated the stream: our first read found it deleted, but this one found events.
 		onlyLookedDeleted := source == fromRecreation && start.isDeleted && errors.Is(err, engine.ErrOtherEvents)
 		if isCorrupted() || onlyLookedDeleted {
 			continue
@@ -218,8 +216,8 @@ func (s *scopes) advance(ctx context.Context, scope string, from *scopeState, un
 	return &p, err
 }
 
-// firstKey is a metadata key that marks the first event written after a stream was deleted. A recreated stream starts
-// from an empty state, whereas a truncated stream has lost part of its state, but the server does not tell them apart.
+// firstKey is the metadata key with which we mark the first event of a stream that we recreate after a delete. Without
+// the mark, a reader could not tell this fresh start from a truncated stream, which has lost events that it needs.
 const firstKey = "atomicStoreFirst"
 
 // afterDeletion finds out why a stream's first events are missing. If the whole stream was deleted, it returns the
@@ -247,9 +245,8 @@ func (s *scopes) afterDeletion(ctx context.Context, scope string) (*scopeState, 
 	p.Last = page.Last
 	if len(page.Events) > 0 {
 		p.Last = page.Events[0].Original().Number - 1
-		// When we recreate a deleted stream, we put firstKey in its first event's metadata. If the oldest event lacks
-		// that mark, the stream was only truncated. Metadata that we cannot decode, from another program, counts as
-		// unmarked.
+		// Check whether the oldest remaining event is marked as the start of a recreated stream. Ignore a decoding
+		// error, because it means that another program wrote the metadata, so the event has no such mark.
 		_, _ = typed.Metadata(page.Events[0], firstKey, &isFirst)
 	}
 	if !isFirst {

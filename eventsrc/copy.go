@@ -119,7 +119,7 @@ func (j joined) checkAndCopy(ctx context.Context, stream string) error {
 	if err := j.copy(ctx, stream); err != nil || !hasEvents {
 		return err
 	}
-	return j.copyMetadata(ctx, stream) // j.copy skips the metadata if the new storage already had every event
+	return j.copyMetadata(ctx, stream) // j.copy skips this if the new storage already had every event
 }
 
 // Streams finds the streams by reading $all, which requires permission to do so.

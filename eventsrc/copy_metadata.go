@@ -29,8 +29,8 @@ func (j joined) copyMetadata(ctx context.Context, stream string) error {
 			return fmt.Errorf("copy the metadata to the new storage: %w", err)
 		}
 	case joined:
-		// The destination is itself migrating: the stream moves from storage A to B, and from B to C. The first value
-		// copied to C wins, so copy B's newer metadata before A's.
+		// Two migrations are chained here, from storage A to B and from B to C. Copy from B to C first, and only then
+		// from A to C. A copy never overwrites a setting, so this order lets B's newer metadata win.
 		if err := to.copy(ctx, stream); err != nil {
 			return err
 		}
@@ -70,8 +70,8 @@ func (s clientStorage) addMetadata(ctx context.Context, stream string, old event
 			return err
 		}
 
-		// We copy metadata before events, so a destination stream that has both was copied earlier. Do not copy the
-		// metadata again, because that would restore settings that someone has since removed on purpose.
+		// Stop if the stream already has both metadata and events. We copy metadata before events, so it has been
+		// copied already. Copying it again would bring back settings that someone has since removed on purpose.
 		if own.Version != eventstore.NoStream {
 			if page, err := s.ReadPage(ctx, stream, 0, 1); err != nil || page.Last >= 0 {
 				return err

@@ -10,10 +10,10 @@ import (
 	"github.com/goeventstore/eventstore"
 )
 
-// viewOfStream is a view that computes a state from a stream's events. It may run in another program. We may delete old
-// events only once every view has a permanent snapshot that includes them.
+// viewOfStream is a reader that builds a state from a stream's events, possibly in another program. Before deleting old
+// events, we ask each such reader for its snapshots, to make sure that it no longer needs those events.
 type viewOfStream interface {
-	// epochs yields the permanent snapshots that this view can load for one stream, newest first.
+	// epochs yields this reader's epochs, newest first. An epoch is a snapshot that is kept to replace older events.
 	epochs(ctx context.Context, key string) iter.Seq2[Snapshot, error]
 }
 
@@ -56,16 +56,16 @@ func (v *viewCore) Epoch(ctx context.Context, streamKey string) (first int64, er
 		return max(oldest, 0), err
 	}
 
-	// Every view of the stream has a snapshot that includes event number oldest, so no view needs the events before it.
-	// That event itself must stay, because views use it to verify that a snapshot matches the stream.
+	// Delete the events before number oldest, since every reader of the stream has a snapshot that covers them. Keep
+	// that event itself, because readers use it to verify that a snapshot matches the stream.
 	if err := v.stream.storage.TruncateBefore(ctx, v.stream.name(streamKey), oldest); err != nil {
 		return fail(err)
 	}
 	return oldest, nil
 }
 
-// oldestEpoch returns the event number before which a stream can be truncated, or -1 if a view has no usable permanent
-// snapshot. Each view needs the events from its newest such snapshot on, so the view furthest behind sets the number.
+// oldestEpoch returns the number of the oldest event that any view of the stream still needs. A view needs only the
+// events from its latest epoch (a permanent snapshot) on. The result is -1 if some view has no usable epoch.
 func (v *viewCore) oldestEpoch(ctx context.Context, key string) (int64, error) {
 	var views []viewOfStream
 	for _, view := range v.stream.allViews() {
@@ -86,7 +86,7 @@ func (v *viewCore) oldestEpoch(ctx context.Context, key string) (int64, error) {
 	return oldest, nil
 }
 
-// lastEpoch returns the event number of the view's newest usable epoch (a snapshot that allows truncation), or -1.
+// lastEpoch returns the number of the last event that the view's newest usable permanent snapshot covers, or -1.
 func (s *streamCore) lastEpoch(ctx context.Context, key string, view viewOfStream) (int64, error) {
 	for epoch, err := range view.epochs(ctx, key) {
 		if err != nil {
@@ -101,7 +101,7 @@ func (s *streamCore) lastEpoch(ctx context.Context, key string, view viewOfStrea
 			return epoch.Sequence, nil
 		}
 	}
-	return -1, nil // the view has no usable permanent snapshot, so no event may be deleted
+	return -1, nil
 }
 
 // hasEventOf reports whether the stream still contains the last event that a snapshot includes.

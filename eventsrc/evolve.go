@@ -8,11 +8,11 @@ import (
 	"github.com/goeventstore/eventstore/typed"
 )
 
-// noGeneration forces a state to be copied before its next update. We update a state in place only if its generation
-// equals that of its cache entry, and an entry's generation is at least 1 during an update.
+// noGeneration marks a state as shared, so that it is copied before its next update. A state is updated in place only
+// if its generation number equals that of its cache entry, and no entry that is being updated has the number 0.
 const noGeneration = 0
 
-// add applies an event to a cache entry, which holds either a single state or one state per key.
+// add applies an event to the states in en. There is one for the whole stream, or one per key if Keys is configured.
 func (v *viewCore) add(en *entry, key string, e typed.Event[any]) {
 	if v.cfg.Keys == nil {
 		en.one = v.evolve(en, key, en.one, e)
@@ -22,8 +22,8 @@ func (v *viewCore) add(en *entry, key string, e typed.Event[any]) {
 	// This view keeps many states per stream, such as one per user. Ask the application which ones the event affects.
 	keys := v.cfg.Keys(e)
 
-	// If the event contains a slice, several states may end up holding that slice. Clip its capacity, or calling the
-	// built-in append in one state could overwrite the elements that another state has added.
+	// Remove the spare capacity from the event's slices, because several states may keep the same slice. If two of them
+	// then appended to it, they would overwrite each other's elements.
 	sharesMemory := len(keys) > 1 && v.guard != nil && engine.HasReferences(e.Value)
 	if sharesMemory {
 		e.Value = engine.Clipped(e.Value)
@@ -35,9 +35,8 @@ func (v *viewCore) add(en *entry, key string, e typed.Event[any]) {
 		}
 		next := v.evolve(en, key, en.many.get(key), e)
 		if sharesMemory && v.guard.Clones() {
-			// Several states get this event, so they may all end up holding the same map from it. Mark this state as
-			// shared, so that we clone it before its next update. Otherwise that update could change the other states
-			// too.
+			// Make the next update of this state work on a clone. Several states may have kept the same map from this
+			// event, so updating one of them in place could change the others.
 			next.generation = noGeneration
 		}
 		en.many.set(key, next)
@@ -50,28 +49,27 @@ func (v *viewCore) evolve(en *entry, key string, s State[any], e typed.Event[any
 		return v.callEvolve(key, s, e)
 	}
 
-	// Copy the state before updating it, because the cache or a caller may still use it. Equal generations mean that we
-	// have already copied it. If the application has no Clone function, the copy is shallow, with its slices clipped.
+	// Copy the state before updating it, because the cache or a caller may still use the original. One copy is enough
+	// for a run of events, so skip this if the generations match, which means that s is already our own copy.
 	if s.generation != en.generation {
 		s.Value = v.guard.Own(s.Value)
 	}
 	// Clear this private field before the application sees the state, or equal states could compare as different.
 	s.generation = noGeneration
 
-	// A buggy callback may modify the old state in place. The check for that is slow, so we request it only if the old
-	// state is still needed: during a write, which may be retried, or while a caller holds the state. Only the second
-	// case can catch a faulty slices.Insert, because a write starts with clipped slices, which make Insert allocate.
+	// Run the application's callback through a guard, which can detect that it wrongly modifies the old state. The
+	// check is slow, so we force it (IsNew) only if the old state is still needed, for a retry or by the application.
 	step := engine.Step{Stream: en.name, EventType: cmp.Or(e.Event, e.Link).Type, IsNew: en.lastRead != nil || en.isShared}
 	v.guard.Apply(step, s.Value, func() any {
 		s = v.callEvolve(key, s, e)
 		return s.Value
 	})
 
-	// The new state may point to a map or slice inside e. If we are writing e (lastRead is set), a retry may need e
-	// unchanged. In that case, leave the state marked as shared, so that we copy it before its next update.
+	// Don't let the next update modify the state in place if it may share memory with an event that we are writing, as
+	// after s.Items = e.Items. That could alter the event, and a retry of the write needs it unchanged.
 	sharesMemory := en.lastRead != nil && engine.HasReferences(e.Value)
 	if !sharesMemory {
-		s.generation = en.generation // marks the state as our own, so the next update need not copy it
+		s.generation = en.generation // allows the next update to modify the state in place
 	}
 	return s
 }
@@ -89,27 +87,25 @@ func (v *viewCore) callEvolve(key string, s State[any], e typed.Event[any]) Stat
 	return s
 }
 
-// maxCheckedStates limits a slow check for buggy callbacks. When we return a state to the application while iterating,
-// we check that applying later events does not modify that state. Each view checks only this many states.
-const maxCheckedStates = 1000 // checking one state can cost as much as applying a hundred events
+// maxCheckedStates is how many states per view we watch for accidental changes after handing them to the application.
+// Such a change means that the application's event handler has a bug. We look at only this many, to limit the cost.
+const maxCheckedStates = 1000 // watching one state can take as long as applying 100 events
 
 // share protects a state that is about to be handed to the application, so that later events do not change it.
 func (v *viewCore) share(en *entry) {
-	// A slices.Insert in the application's code could modify this state while applying a later event. isShared enables
-	// a slow check for that bug, so we set it only a limited number of times. See
-	// TestHistoryAndFollowNoticeASortedInsert.
+	// Have the next events check that they leave this state unchanged, which a slices.Insert in the application would
+	// not. The check is slow, so do it only for the first states. See TestHistoryAndFollowNoticeASortedInsert.
 	en.isShared = v.yielded.Add(1) <= maxCheckedStates
 
-	// An application that supplies a Clone function is allowed to modify states in place, so we must clone this state
-	// before the next event. Other applications may only append to slices, which cannot alter the state that we hand
-	// out.
+	// Make the next event work on a clone of the state, if the application has supplied a Clone function. Only such an
+	// application may modify states in place. Others may at most append to slices, which is harmless.
 	if v.guard.Clones() {
-		en.generation++ // a state whose generation differs from en's is cloned before its next update
+		en.generation++ // marks all of en's states as shared, so that each is cloned before its next update
 	}
 }
 
 // setGuard sets how the view protects shared states from application callbacks that might modify them.
 func (v *viewCore) setGuard(guard *engine.Guard) {
 	v.guard = guard
-	v.cache.Purity = guard.Purity() // caching stops if a callback is caught modifying a shared state
+	v.cache.Purity = guard.Purity() // lets the guard disable the cache if a callback modifies a shared state
 }

@@ -112,8 +112,8 @@ func (j joined) checkLast(ctx context.Context, stream string, newer, older event
 		return fmt.Errorf("%w: the old storage has more events in %q, but event %d, which precedes them, cannot be compared",
 			ErrTruncated, stream, number)
 	}
-	// One storage has deleted the event that we wanted to compare. We compare only to avoid copying events onto a
-	// different history. The old storage is not ahead of the new one, so nothing will be copied, and we can go on.
+	// We cannot compare, because one storage has deleted the event. That is harmless here. The comparison only guards
+	// against copying events onto a different history, and the old storage has no further events to copy.
 	return nil
 }
 
@@ -184,16 +184,15 @@ func (j joined) Follow(ctx context.Context, stream string, from int64) iter.Seq2
 		}
 
 		compared := false
-		// ctx may carry the ID of the last event that the caller read, and Follow reports data loss if that event is
-		// missing. But the event may simply not be migrated to the new storage yet, so remove the ID from ctx.
+		// Remove from ctx the ID of the caller's last event. Otherwise the new storage would look for that event and
+		// report it as lost, although it may just not have been copied from the old storage yet.
 		unloaded := lastLoaded{}.in(ctx)
 		for e, err := range j.to.Follow(unloaded, stream, from) {
-			// We are migrating from an old storage to a new one, and they can diverge while we wait: we read event 5
-			// from the old one, and someone writes a different event 5 to the new one. So compare them when the first
-			// event arrives.
+			// When the first new event arrives, check that the old and the new storage still agree. Say we read event 5
+			// from the old one. While we waited, someone may have written a different event 5 to the new one.
 			if err == nil && !compared {
 				compared = true
-				if _, err = j.ReadPage(ctx, stream, from, 1); err != nil { // fails if it finds that the storages differ
+				if _, err = j.ReadPage(ctx, stream, from, 1); err != nil { // reading compares the two storages
 					e = eventstore.ResolvedEvent{}
 				}
 			}

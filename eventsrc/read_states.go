@@ -55,8 +55,8 @@ func (v *viewCore) get(ctx context.Context, key string, o getOptions) (*entry, e
 	}
 	if o.atLeast >= 0 {
 		en := v.cache.Get(key)
-		// The server can report an event's number before the event is readable, as when a deleted stream is recreated.
-		// A state cached at that moment has the number but not the event. Its ID is nil, and we must not use it.
+		// Use the cached state only if it has an event ID too. Without one, it may lack the event, because the server
+		// can report an event's number before the event is readable, as when a deleted stream is recreated.
 		hasEvent := en != nil && en.Last >= o.atLeast && en.ID != uuid.Nil
 		if hasEvent && en.Connection == v.stream.engine.Streams.Connection() {
 			return en, nil
@@ -65,7 +65,7 @@ func (v *viewCore) get(ctx context.Context, key string, o getOptions) (*entry, e
 	return v.latest(ctx, key)
 }
 
-// getStored returns a stored snapshot as it is, without bringing it up to date. o says which snapshot to pick.
+// getStored loads the snapshot that o selects, and returns it without applying any newer events.
 func (v *viewCore) getStored(ctx context.Context, key string, o getOptions) (*entry, error) {
 	if v.cfg.Snapshots == nil {
 		return nil, fmt.Errorf("%w: the view stores no snapshots: set ViewConfig.Snapshots", eventstore.ErrArgument)
@@ -225,7 +225,8 @@ func (v *viewCore) History(ctx context.Context, key string, from eventstore.Chec
 	}
 }
 
-// startEntry loads the initial state for History or Follow, which then apply the events from number first onward.
+// startEntry loads the state from which to start replaying a stream at event number first. It also returns the number
+// to start at, which is higher than first if AllowTruncated is set and that event was deleted.
 func (v *viewCore) startEntry(ctx context.Context, stream string, first int64) (*entry, int64, error) {
 	isTruncated := false
 	if v.cfg.AllowTruncated {
@@ -243,10 +244,10 @@ func (v *viewCore) startEntry(ctx context.Context, stream string, first int64) (
 	if first == 0 {
 		return v.emptyEntry(stream), first, nil
 	}
-	en, err := v.entryAt(ctx, stream, v.spanUntil(first-1)) // is the state before event number first
+	en, err := v.entryAt(ctx, stream, v.spanUntil(first-1)) // the state just before event number first
 
-	// If the events before number first were deleted, we cannot replay them. But the application may have saved a
-	// permanent snapshot (an epoch) at exactly that number, so try to start from the snapshot.
+	// If the earlier events were deleted, we cannot compute that state. Fall back to the state just after event number
+	// first, which the application may have saved as a permanent snapshot (an epoch) before deleting them.
 	mayNeedEpoch := isTruncated || errors.Is(err, ErrTruncated)
 	if mayNeedEpoch && v.cfg.Keys == nil {
 		epoch, epochErr := v.entryAt(ctx, stream, v.spanUntil(first))
@@ -278,9 +279,9 @@ func (v *viewCore) Follow(ctx context.Context, key string, from eventstore.Check
 			return
 		}
 
-		// The server can report an event's number before the event is readable. A state loaded at that moment lacks the
-		// event and has a nil ID, so we rebuild it from the start of the stream. The ID is also nil if the stream is
-		// empty or its newest events were deleted, and we treat those cases the same way.
+		// If the state has no ID for its last event, start over from the beginning of the stream. The state may lack
+		// that event, because the server can report an event's number before the event is readable. An empty stream, or
+		// one whose newest events were deleted, also ends up here.
 		if en.ID == uuid.Nil {
 			en = v.emptyEntry(stream)
 		}
@@ -311,14 +312,13 @@ func (v *viewCore) Follow(ctx context.Context, key string, from eventstore.Check
 				return
 			}
 
-			// If the application's Evolve function was caught modifying states in place, do not run it on a state that
-			// other goroutines may share. The event is not lost, because renew below then reloads the state from the
-			// storage.
+			// Skip the event if applying it could corrupt memory that other goroutines use. Nothing is lost, because we
+			// then reload the state from the storage before we yield it.
 			if !it.mayBeCorrupt() {
 				v.add(en, stream, e)
 			}
 			if en.Last >= first && v.affectsKey(e, key) {
-				// Reload the state if we skipped events above, or if personal data in it has been erased.
+				// Reload the state if it may be corrupt, or may contain personal data that has since been erased.
 				if err := it.renew(ctx, en); err != nil {
 					yield(State[any]{Sequence: -1}, v.wrapError("follow", key, err))
 					return
@@ -337,7 +337,7 @@ func (v *viewCore) Follow(ctx context.Context, key string, from eventstore.Check
 type iteration struct {
 	view     *viewCore
 	key      string         // is the ID part of the stream's name, such as "42" for "order-42"
-	trace    *erasure.Trace // records which encryption keys the state depends on, so we notice if one is erased
+	trace    *erasure.Trace // the keys that decrypted personal data in the state; deleting a key erases that data
 	isShared bool           // is true if the state that we are building may share maps or slices with the cache
 }
 
@@ -346,8 +346,8 @@ func (v *viewCore) startIteration(ctx context.Context, key string) (context.Cont
 	return ctx, &iteration{view: v, key: key, trace: trace, isShared: !v.changesInPlace()}
 }
 
-// mayBeCorrupt reports whether the state that we are building is unsafe to use. It is unsafe if it shares memory with
-// the cache and the application's Evolve modifies states in place, because other goroutines then write to that memory.
+// mayBeCorrupt reports whether other goroutines may have overwritten parts of our state. That can happen if the state
+// shares memory with the cache, and we have caught the application's event handler modifying states in place.
 func (it *iteration) mayBeCorrupt() bool { return it.isShared && it.view.changesInPlace() }
 
 // renew reloads a state from the storage if it may be corrupt, or may hold personal data that has since been erased.
@@ -368,7 +368,7 @@ func (it *iteration) renew(ctx context.Context, en *entry) error {
 	if again.Last != en.Last {
 		return engine.ErrOtherEvents
 	}
-	*en = *again.copy() // the caller must not have shared en with other goroutines
+	*en = *again.copy() // overwriting is safe, because no other goroutine has en
 	return nil
 }
 

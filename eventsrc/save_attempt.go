@@ -13,8 +13,8 @@ import (
 
 // operation is the non-generic form of Operation: some events to append, and the precondition for storing them.
 type operation struct {
-	// decide has type any, because its real type refers to generic types. Go compiles all their methods again in each
-	// user package that can reach them, which slows builds; see docs/maintainers/aggregates.md.
+	// decide is declared as any only to speed up builds. Its real type refers to generic types, which Go would compile
+	// again in each package that uses ours. See docs/maintainers/aggregates.md.
 	decide      any  // a decideFunc, which returns the events to append
 	isBlind     bool // the events do not depend on what the stream contains
 	makesEvents bool // an application function computes the events from the current state
@@ -43,8 +43,8 @@ func (o operation) With(opts ...WriteOption) operation {
 
 // insert returns an operation that appends events unconditionally.
 func insert(events func() []any) operation {
-	// Call events() only when the operation runs. The application may still modify the slice of events after it has
-	// created the operation, and we want to store the events as modified.
+	// Fetch the events only when the operation runs, not now. If the application changes its slice of events in
+	// between, we must store the changed events.
 	return operation{isBlind: true, decide: func(context.Context, *attempt) ([]any, error) { return events(), nil }}
 }
 
@@ -55,9 +55,8 @@ func ifSequence(sequence int64, events func() []any) operation {
 			return nil, fmt.Errorf("%w: the sequence must be at least -1, got %d", eventstore.ErrArgument, sequence)
 		}
 
-		// One Save can hold several operations, and the expected event number assumes that those before this one
-		// succeed. So count all their events, even if a precondition failed, or this operation would report a false
-		// mismatch.
+		// The expected number includes the events of earlier operations in the same Save call, so count those. Count
+		// rejected ones too, or one failed operation would make this one report a misleading mismatch as well.
 		earlier := int64(len(a.data) + a.rejected)
 		if a.turn.Last() == engine.Unknown {
 			if err := a.turn.Guess(ctx, sequence-earlier); err != nil {
@@ -80,11 +79,11 @@ func (s *streamCore) Save(ctx context.Context, key string, operations ...operati
 	return a.result, err
 }
 
-// round is the state of a batch of concurrent Save calls that share one append. The calls add to it one after another.
+// round collects the events of concurrent Save calls on one stream, so that they can be written in a single append.
 type round struct {
 	events []typed.Event[any] // the events to append, decoded as a reader would see them
-	expiry *erasure.Expiry    // says when to drop the decrypted events, as their keys may have been erased
-	views  []*viewUse         // has the cached state of each view used, so that commit can update the cache
+	expiry *erasure.Expiry    // how long we may keep the decrypted personal data in these events
+	views  []*viewUse         // the states that the calls have computed, to be cached once the append succeeds
 }
 
 // commit brings the cached states up to date after a batch of events was stored.
@@ -98,8 +97,8 @@ func commit(_ string, r round) func(context.Context) {
 	if len(due) == 0 {
 		return nil
 	}
-	// Saving snapshots is slow, so return it as a function. The engine runs that function before the next write to this
-	// stream, which would otherwise find the same snapshots still due and save them again.
+	// Leave the slow work of saving snapshots to the caller, by returning it as a function. The caller runs it before
+	// the next write to this stream, so that write will not save the same snapshots again.
 	return func(ctx context.Context) {
 		for _, v := range due {
 			v.saveSnapshot(ctx)
@@ -117,11 +116,11 @@ type attempt struct {
 
 	turn     *engine.Turn[round]
 	keysRead *erasure.Trace // the encryption keys of the personal data that was read; nil without encryption
-	// Concurrent Save calls on a stream share one append. round has the events that they have contributed so far.
+	// round has the events of all concurrent Save calls that will be written in the same append as this call's.
 	round
 	data     typed.NewEvents // holds this call's encoded events, without those of other calls in the batch
 	reasons  []error         // the errors of the conditions that were not met
-	rejected int             // counts the events of those operations whose precondition failed
+	rejected int             // how many of this call's events belong to operations whose condition failed
 	earlier  *engine.Earlier // set if an earlier call with the same request ID has stored the events
 }
 
@@ -150,8 +149,8 @@ func (s *streamCore) save(ctx context.Context, key string, operations []operatio
 	}
 
 	switch {
-	// A precondition failed, but we checked it against a cached state, which may be stale. The attempt to confirm that
-	// state with the storage failed too, so we cannot tell the caller that the write was definitely rejected.
+	// A condition was not met, but we checked it against a cached state, and then failed to verify that the cache was
+	// current. So return an error, not a definite rejection.
 	case err != nil && len(a.reasons) > 0:
 		return a, fmt.Errorf("store in %q: the condition was not met (%s), but the stream may have newer events: %w",
 			a.request.Stream, a.reasons[0].Error(), err)
@@ -175,8 +174,8 @@ func (a *attempt) check() (err error) {
 		if err != nil {
 			return err
 		}
-		// A call that repeats a RequestID must return the state as it was after the original call, even if more events
-		// have been written since. Tell the cache to keep some older states, from which we can compute that state.
+		// If the call has a RequestID, start caching a few past states of each stream. A retry of the call must return
+		// the state as it was after the original, and we compute that from a past state.
 		if len(o.ids) > 0 && !o.isOnce {
 			a.stream.usesIDs.Store(true)
 		}
@@ -238,19 +237,18 @@ func (a *attempt) decide(caller context.Context, t *engine.Turn[round]) (_ []eve
 		events, err := o.decide.(decideFunc)(ctx, a)
 		switch {
 		case err != nil || len(events) == 0:
-		// An operation reports a failed precondition by appending to a.reasons. Its events are then not stored.
+		// The operation has added a reason for rejecting the call, which means that its condition was not met.
 		case len(a.reasons) > reasons:
-			// Count the dropped events, or a later IfSequence that expects to follow them would report a false
-			// mismatch.
+			// Count these events although we will not store them. The next operation's expected version may include
+			// them, and it should not report a conflict just because this operation failed.
 			a.rejected += len(events)
 		case o.makesEvents:
-			// A callback computed these events, and may have copied personal data from the state. ctx records which
-			// keys decrypted that state. If add finds that one of the keys has been erased, we rerun the callback.
+			// A callback made these events from the state, so they may contain personal data that has been erased since
+			// we read it. Pass ctx, which lets add detect that, so that we can run the callback again.
 			err = a.add(ctx, events, o.options, nil)
 		default:
-			// The application built these events in advance, so a retry would produce the same erased personal data
-			// again. Pass the caller's context, because with ctx an erased encryption key would cause that useless
-			// retry.
+			// The application made these events in advance, so pass its own context instead of ctx. ctx makes the
+			// encoder ask for a retry if personal data was erased, but a retry would only produce the same events.
 			err = a.add(caller, events, o.options, read)
 		}
 		if err != nil {
@@ -258,12 +256,12 @@ func (a *attempt) decide(caller context.Context, t *engine.Turn[round]) (_ []eve
 		}
 	}
 
-	// The Once option promises that a call takes effect only once, by storing an ID with the call's events. Without
-	// events no ID is stored, so a repeated call could see a newer state and decide differently. Reject such a call.
+	// Reject a call that has the Once option but produced no events. Once recognizes a repeated call by an ID in the
+	// stored events. With nothing stored, a repeat would run again, and might write events based on a newer state.
 	hasOutcome := len(a.data) > 0 || len(a.reasons) > 0
 	if a.request.Once && !hasOutcome && slices.ContainsFunc(a.operations, operation.needsState) {
-		// The call may have produced no events only because the cached state was stale. So report a failed
-		// precondition, which is retried if the stream has newer events. A returned error would never be retried.
+		// Report this as a failed condition, not as an error, because only failed conditions are retried when the
+		// cached state turns out to be stale. With a fresh state, the call may well produce events.
 		a.reasons = []error{errNoOutcome}
 	}
 	if len(a.reasons) > 0 {
@@ -272,7 +270,7 @@ func (a *attempt) decide(caller context.Context, t *engine.Turn[round]) (_ []eve
 	return a.finish(), nil
 }
 
-// finish returns the events of one Save call, and records the resulting state for the next Save that shares the append.
+// finish returns this call's events. It also passes the updated state on to the next Save call in the same batch.
 func (a *attempt) finish() []eventstore.EventData {
 	for i, v := range a.views {
 		a.views[i] = v.with(a.numbered(), a.expiry)
@@ -285,9 +283,8 @@ func (a *attempt) finish() []eventstore.EventData {
 func (a *attempt) add(ctx context.Context, events []any, options []WriteOption, unchecked *erasure.Trace) error {
 	encoded, err := engine.Encode(ctx, &a.stream.engine, &a.request, a.stream.events, events, options)
 	if err == nil {
-		// Personal data is erased by deleting its encryption key, and the new events must not store erased data again.
-		// So check that the keys we decrypted with earlier still exist. Encode has checked the keys recorded in ctx. If
-		// we decrypted with another context, the caller passes that context's keys as the last argument.
+		// Fail if personal data that we read earlier has since been erased, or these events could write it back. Encode
+		// checks this too, but only for reads made with its ctx. The argument unchecked covers our other reads.
 		err = unchecked.CheckEncoded(ctx, encoded.Expiry)
 	}
 	if err != nil {
@@ -302,7 +299,7 @@ func (a *attempt) add(ctx context.Context, events []any, options []WriteOption, 
 
 // numbered returns all events of the pending append, each with the event number that it will be stored under.
 func (a *attempt) numbered() []typed.Event[any] {
-	// This call's events are last in the batch. Their numbers may have been set before we knew the stream's length.
+	// Renumber this call's events, which come last. We may have numbered them before we knew the stream's length.
 	own := a.events[len(a.events)-len(a.data):]
 	if first := a.turn.Last() + 1; len(own) > 0 && own[0].Event.Number != first {
 		for i := range own {

@@ -29,7 +29,7 @@ func (v *viewCore) Refresh(ctx context.Context, key string) (State[any], error) 
 	case err == nil && en.ID != uuid.Nil:
 		err = v.replaceSnapshots(ctx, stream, en)
 	case err == nil || errors.Is(err, ErrTruncated) || errors.Is(err, eventstore.ErrStreamDeleted):
-		// A new snapshot needs a replay of all events, but there are none or some were deleted. So only clean up.
+		// The stream is empty or has lost events, so we cannot build a new snapshot. Just remove the obsolete ones.
 		if failed := errors.Join(v.removeUnused(ctx, stream), v.removeLegacy(ctx, stream, true)); failed != nil {
 			// Return only the cleanup failure. If we joined it with ErrStreamDeleted, a caller that expects the stream
 			// to be deleted would ignore both errors.
@@ -72,8 +72,8 @@ func (v *viewCore) replaceSnapshots(ctx context.Context, key string, en *entry) 
 		v.warn(ctx, "store", key, encodeErr)
 	}
 
-	// An epoch is a permanent snapshot, and only the application may create a stream's first epoch. So find out whether
-	// this stream already has epochs. If it has none, we must not write one below.
+	// Find out whether the stream has any permanent snapshots, which we call epochs. We may replace existing ones, but
+	// only the application may create the first.
 	hasEpochs := false
 	for _, err := range v.snapshotsOfKind(ctx, 0, kindEpoch, key) {
 		hasEpochs = true
@@ -96,8 +96,8 @@ func (v *viewCore) replaceSnapshots(ctx context.Context, key string, en *entry) 
 			default:
 				errs = append(errs, v.remove(ctx, name, func(s Snapshot) (bool, error) {
 					isOwn, err := v.stream.hasEventOf(ctx, key, s)
-					// Older releases could store the snapshots of two views under one name. If the last event that a
-					// snapshot includes is not in our stream, the snapshot may belong to the other view, so keep it.
+					// Keep snapshots that may be another view's, since older releases could give two views the same
+					// storage name. We can be sure that one is ours only if our stream has its last event.
 					return !isOwn, err
 				}))
 			}
@@ -106,11 +106,12 @@ func (v *viewCore) replaceSnapshots(ctx context.Context, key string, en *entry) 
 	return errors.Join(errs...)
 }
 
-// removeUnused removes a stream's snapshots, even permanent ones, once the last event of each has been deleted.
+// removeUnused cleans up after a stream's events were deleted. It removes the snapshots, even permanent ones, once the
+// events at which they were taken are all gone.
 func (v *viewCore) removeUnused(ctx context.Context, key string) error {
 	page, err := v.stream.storage.ReadPage(ctx, v.stream.name(key), 0, 1)
-	// If a stream was truncated but still has events, a snapshot may be the only record of the deleted events. We then
-	// keep the snapshots. The exception is a view with personal data, which must not stay behind in snapshots.
+	// Keep the snapshots if only part of the stream was deleted, since they may be all that is left of that part. Make
+	// an exception for personal data, which must not outlive its events.
 	mayBeOnlyRecord := len(page.Events) > 0 && !v.isPersonal
 	mustKeep := err != nil || mayBeOnlyRecord
 	if mustKeep && !errors.Is(err, eventstore.ErrStreamDeleted) {
@@ -171,8 +172,7 @@ func (v *viewCore) removeLegacy(ctx context.Context, key string, always bool) er
 	}
 
 	for _, name := range v.names(kindSnapshot, key) {
-		// Look for snapshots in the old format. Checking the newest is enough, because we run this cleanup before we
-		// store a snapshot in the new format.
+		// Check whether the newest snapshot has the old format. If it has the new one, this cleanup has already run.
 		s, err := v.newest(ctx, name)
 		isOld := s.Event != uuid.Nil && strings.Count(s.Version, ".") < strings.Count(v.snapshotVersion, ".")
 		isNeeded := false
@@ -203,8 +203,8 @@ func (v *viewCore) newest(ctx context.Context, name string) (Snapshot, error) {
 	return Snapshot{}, failed
 }
 
-// isOnlyRecord reports whether a snapshot is needed to rebuild the state, because events that it covers were deleted.
-// With AllowTruncated no snapshot is needed, since the application accepts a state built from the remaining events.
+// isOnlyRecord reports whether s is all that is left of some deleted events, so that removing s would lose data. It
+// returns false if the application has said that it can do without deleted events (AllowTruncated).
 func (v *viewCore) isOnlyRecord(ctx context.Context, key string, s Snapshot) (bool, error) {
 	if has, err := v.stream.hasEventOf(ctx, key, s); !has || v.cfg.AllowTruncated {
 		return false, err
@@ -215,8 +215,8 @@ func (v *viewCore) isOnlyRecord(ctx context.Context, key string, s Snapshot) (bo
 		return false, err
 	}
 
-	// The stream's first events were deleted, so only a snapshot can supply their effect. We need s for that, unless
-	// the stream also has a permanent snapshot (an epoch). lastEpoch returns -1 if it has none.
+	// The stream's first events were deleted. Look for a permanent snapshot (an epoch) that can stand in for them. If
+	// there is none (-1), s is the only record of those events.
 	last, err := v.stream.lastEpoch(ctx, key, v)
 	return last < 0, err
 }

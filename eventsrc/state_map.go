@@ -8,8 +8,8 @@ import (
 type states struct {
 	base   map[string]State[any] // the bulk of the states; never modified
 	recent map[string]State[any] // the states that have changed since base was built
-	// shared is true if s.recent may also belong to another states value, so that set must clone the map before
-	// writing. Copying this struct does not copy its maps, so set the flag on whichever of the two you will modify.
+	// shared means that a copy of this struct may use the same recent map, so we must clone the map before writing.
+	// After copying the struct, set shared on the one that you will modify.
 	shared bool
 }
 
@@ -23,8 +23,8 @@ func (s *states) get(key string) State[any] {
 // set stores the state of a key, or removes the key if its state has no value.
 func (s *states) set(key string, state State[any]) {
 	if s.shared || s.recent == nil {
-		// We clone s.recent for every copy that is modified, so it must stay small. But merging it into s.base copies
-		// all states. Merging when it reaches about the square root of len(s.base) balances the two costs.
+		// Keep s.recent small, because we clone it often: move its entries into a new s.base once it has grown. That
+		// move is costly too, and waiting for about sqrt(len(s.base)) entries minimizes the total work.
 		if n := len(s.recent); n*n > len(s.base)+1000 {
 			joined := make(map[string]State[any], len(s.base)+n)
 			s.all(func(key string, state State[any]) { joined[key] = state })

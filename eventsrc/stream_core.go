@@ -54,7 +54,7 @@ func newStream(storage Storage, category string, events *typed.Registry[any], op
 		Commit:      commit,
 		Requests:    engine.NewRequests(requestKey, engine.RequestWindow, engine.DefaultCacheBytes),
 		AllRequests: engine.NewAllRequests(requestKey, engine.DefaultCacheBytes),
-		// An update waits for the stream's previous update. If that one called it, only this timeout ends the deadlock.
+		// Don't wait forever for an update's callback. If it updates the same stream itself, that would deadlock.
 		CallTimeout: time.Second,
 	}
 	return s

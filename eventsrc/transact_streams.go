@@ -70,7 +70,7 @@ func (v *viewCore) attemptIn(tx *Tx, key string) (a *attempt, err error) {
 
 	a = &attempt{stream: v.stream, key: key, keysRead: tx.keysRead}
 	decide := func(ctx context.Context, _ *engine.Turn[round]) ([]eventstore.EventData, error) {
-		// A person may have been erased since we encrypted these events. If so, retry or fail rather than store them.
+		// Don't store the events if a person's data was erased while we prepared them. That could bring it back.
 		return a.finish(), engine.AgainIfErased(tx.keysRead, tx.keysRead.CheckEncoded(ctx, a.expiry))
 	}
 	a.request = engine.Request[round]{Stream: name, Decide: decide}

@@ -28,7 +28,8 @@ type updateResult struct {
 	before, after State[any]
 	reason        error // the error that the application's function returned; if set, nothing was stored
 	retries       int
-	earlier       *engine.Earlier // locates the events if an earlier call stored them; u.before is then unset
+	// earlier is set if this call is a duplicate, and says where the original's events are. before is then unset.
+	earlier *engine.Earlier
 }
 
 func (v *viewCore) update(
@@ -40,8 +41,8 @@ func (v *viewCore) update(
 	switch {
 	case err != nil:
 		u.after = State[any]{Sequence: -1}
-	// An earlier call with the same Once ID has stored the events, possibly very long ago. Computing that call's result
-	// would mean replaying the stream, so return a recent state that includes those events instead.
+	// This call is a duplicate, and with Once the original may be very old. Return a recent state instead of the
+	// original's result, which we could only recover by replaying the stream.
 	case a.earlier != nil && a.request.Once && v.tail == 0:
 		u.after, err = v.Get(ctx, key, AtLeast(a.earlier.Last))
 		if err != nil {
@@ -57,7 +58,8 @@ func (v *viewCore) update(
 		used := a.views[v.indexIn(a)]
 		now := used.now
 		if len(a.data) > 0 {
-			// The application may use event numbers in its state, so recompute it if the server stored higher numbers.
+			// Recompute the state if the server gave our events higher numbers than we predicted. The application may
+			// have copied the predicted numbers into it.
 			if events := engine.Renumbered(a.events, a.result.Sequence); events != nil {
 				now = (&viewUse{v, used.key, used.stored, used.stored}).with(events, a.expiry).now
 			}
@@ -73,7 +75,8 @@ func (v *viewCore) repeated(ctx context.Context, key string, sequence int64) (St
 	stream := v.streamKey(key)
 	en := v.cache.Get(stream)
 	var err error
-	if en == nil || en.Last < sequence { // fill the cache, or each duplicate would load the state again
+	// Update the cache if it lacks the original request's events. Otherwise every duplicate would read them again.
+	if en == nil || en.Last < sequence {
 		_, err = v.latest(ctx, stream)
 	}
 
@@ -93,7 +96,7 @@ func (v *viewCore) Decide(key string, decide func(State[any]) ([]any, error)) op
 	return v.decide(key, decide, new(State[any]))
 }
 
-// decide returns a write operation that passes the current state to a callback and appends the callback's events.
+// decide wraps a callback in a write operation. When run, it calls the callback with the current state to get events.
 func (v *viewCore) decide(key string, decide func(State[any]) ([]any, error), before *State[any]) operation {
 	return operation{makesEvents: true, decide: func(ctx context.Context, a *attempt) (events []any, err error) {
 		now, err := v.use(ctx, a, key)
@@ -112,7 +115,7 @@ func (v *viewCore) decide(key string, decide func(State[any]) ([]any, error), be
 	}}
 }
 
-// viewUse holds two states of a view during a write: the stored state, and the state with the new events applied.
+// viewUse tracks how a batch of writes changes a view's state. It keeps the state from before the batch as well.
 type viewUse struct {
 	view        *viewCore
 	key         string
@@ -124,12 +127,12 @@ func (v *viewCore) indexIn(a *attempt) int {
 	return slices.IndexFunc(a.views, func(u *viewUse) bool { return u.view == v })
 }
 
-// maxUnread limits how many events we append before we read the stream again. An append does not return the server's
-// timestamps, so the cached state uses our local clock for those events until a read supplies the real times.
+// maxUnread is how many events we may append before we read them back. We read them to learn their real timestamps,
+// which an append does not return. Until then, the cached state has estimates from our own clock.
 const maxUnread = engine.PageSize - 1
 
-// use returns the view's state, from which a write computes its events. Concurrent writes share one append, so the
-// state also includes the events that earlier writes have added to that append, although they are not stored yet.
+// use returns the state on which a write bases its new events. Several writes can be batched into one append, so the
+// state already includes the unsent events of the writes ahead of this one.
 func (v *viewCore) use(ctx context.Context, a *attempt, key string) (s State[any], err error) {
 	if v.stream != a.stream {
 		return s, fmt.Errorf("%w: view %q was created from another Stream value: use the one that you passed to NewView",
@@ -163,10 +166,10 @@ func (v *viewCore) use(ctx context.Context, a *attempt, key string) (s State[any
 	return v.state(now, key), nil
 }
 
-// knownEntry returns the view's state for the stream being written if we know it without a read, and otherwise nil.
+// knownEntry returns the state of the stream being written, without reading the stream. It returns nil if it cannot.
 func (v *viewCore) knownEntry(a *attempt) *entry {
 	en := v.cache.Get(a.key)
-	// A call with the Once option has already searched the stream for duplicates, so -1 means that it is empty.
+	// A write with Once has already read the stream, to look for duplicates. Skip a second read if it was empty.
 	isNewStream := a.request.Once && a.turn.Last() == -1
 	if en != nil || !isNewStream {
 		return en
@@ -176,7 +179,7 @@ func (v *viewCore) knownEntry(a *attempt) *entry {
 	return en
 }
 
-// with takes all events that are not stored yet, and returns a viewUse that has them applied. It does not modify u.
+// with applies new events without modifying u. Pass all of the batch's events so far; none is applied twice.
 func (u *viewUse) with(events []typed.Event[any], expiry *erasure.Expiry) *viewUse {
 	events = events[u.now.Last-u.stored.Last:]
 	if len(events) == 0 {

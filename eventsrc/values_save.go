@@ -11,7 +11,7 @@ import (
 // valuesCore is the non-generic implementation of Values.
 type valuesCore struct{ view *viewCore }
 
-// newValues returns the implementation of Values, a key-value store that reads each key's stream through the view.
+// newValues turns a view into a key-value store, in which each key has its own stream.
 func newValues(of anyView) anyValues {
 	view := of.(*viewCore)
 	view.tail = 1 // each event replaces the key's whole value, so we read only the last event
@@ -50,9 +50,10 @@ func (s valuesCore) Save(
 			err = engine.NoResult(s.view.stream.name(key), err)
 		case !u.after.Exists():
 			kind = Deleted
-		// The write was an update if the key's stream already had events, and the last of them was not a deletion.
+		// The write was an update if the key had a value before, meaning an earlier event that is not a deletion.
+		// u.before.Exists() cannot tell us that, because the earlier event may have been truncated away.
 		case u.before.Status != StatusDeleted && u.earlier.First > 0:
-			kind = Updated // the old value may have been truncated away, so we cannot test u.before.Exists()
+			kind = Updated
 		default:
 			kind = Inserted
 		}

@@ -28,7 +28,8 @@ type viewCore struct {
 	cache     engine.Cache[*entry]
 	tail      int64 // how many of the last events determine the value; 0 means all
 	outage    outage
-	yielded   atomic.Int64 // counts the states that History and Follow yield, to limit the slow mutation checks
+	// yielded counts the states that iterators have returned. Only the first ones get a slow check for mutation.
+	yielded atomic.Int64
 
 	// version identifies the format of saved values. It is ViewConfig.Version plus a checksum of their type definition.
 	version string
@@ -36,10 +37,10 @@ type viewCore struct {
 	oldVersion string
 	// snapshotVersion labels automatic snapshots, so that we notice when a change to the application outdates them.
 	snapshotVersion string
-	// formerVersion is what earlier releases computed for v.version when built with Go 1.27. That Go release changed
-	// the type name of json.RawMessage, and so the type's checksum. We accept it to keep those snapshots readable.
+	// formerVersion is a second version string that we accept, so that existing snapshots stay readable. Our earlier
+	// releases wrote it when built with Go 1.27, which renamed json.RawMessage and so changed our type checksums.
 	formerVersion string
-	isPersonal    bool // is true if snapshots are enabled and personal data from the events could end up in them
+	isPersonal    bool // isPersonal is true if the view stores snapshots and its events can contain personal data.
 }
 
 func newView(of anyStream, valueType reflect.Type, cfg ViewConfig[any, any]) anyView {
@@ -98,8 +99,8 @@ func newView(of anyStream, valueType reflect.Type, cfg ViewConfig[any, any]) any
 
 		v.version = fmt.Sprintf("%d.%s", cfg.Version, shape)
 		v.formerVersion = fmt.Sprintf("%d.%s", cfg.Version, formerShape)
-		// During a rolling upgrade, old instances may ignore new event types and save snapshots that lack those events.
-		// Hash the names of the known event types into the version, so that new instances see a mismatch and skip them.
+		// Make the snapshot version depend on which event types we know. Say an older instance of the application
+		// ignores a new event type, and saves a snapshot without it. The differing version makes us skip that snapshot.
 		types := append(stream.events.Names(), typePath)
 		v.oldVersion = fmt.Sprintf("%s.%08x", v.version, crc32.ChecksumIEEE([]byte(strings.Join(types, "\n"))))
 		v.snapshotVersion = v.oldVersion + "." + stream.events.Checksum()
@@ -152,14 +153,15 @@ func (v *viewCore) refresh(ctx context.Context, key string, known *entry) (*entr
 	if known != nil && !v.changesInPlace() { // we have a cached state, and it is safe to build on
 		next, err = v.advance(ctx, key, known, v.spanUntil(engine.End))
 	}
-	if v.changesInPlace() { // the application modifies states in place, so the cached state may be corrupt
+	// If application code was caught mutating a state, the cached one may be corrupt. Set err to force a reload.
+	if v.changesInPlace() {
 		known, err = nil, engine.ErrOtherEvents
 	}
 
 	if errors.Is(err, engine.ErrOtherEvents) || errors.Is(err, ErrTruncated) {
 		if known != nil {
-			// When v.advance finds that events are missing, it replaces the cached entry with a copy marked as stale.
-			// v.cache.Replace below is a compare-and-swap, so it needs that copy as the old value.
+			// Fetch the cached entry again, because the failed update above may have swapped it for a copy. We later
+			// store our result with a compare-and-swap, which needs the entry that is really in the cache.
 			known = v.cache.Get(key)
 		}
 		next, err = v.load(ctx, key, v.spanUntil(engine.End))
@@ -195,8 +197,8 @@ func (v *viewCore) load(ctx context.Context, key string, s span) (*entry, error)
 		return next, truncated
 	}
 
-	// The stream's oldest events were deleted, so we must start from a snapshot. Retry a few times, because after we
-	// read a snapshot, another process may store a newer one and delete the events in between.
+	// The oldest events were deleted, so start from a snapshot. Retry if the events after it are missing too. Another
+	// process may have just saved a newer snapshot and deleted them.
 	var err error
 	for range 5 {
 		next, err = v.loadStored(ctx, key, s, toReplaceEvents)

@@ -66,7 +66,8 @@ func (v *viewCore) saveSnapshot(ctx context.Context, key string, en *entry) *ent
 	}
 
 	saved := en.copy()
-	saved.age = snapshotAge{} // no snapshot is due now even if saving fails, or every call would retry it
+	// Restart the count toward the next snapshot before saving. Otherwise, after a failure, every call would retry.
+	saved.age = snapshotAge{}
 	// If several goroutines get here, only the one that updates the cache stores the snapshot.
 	if !v.cache.Replace(key, en, saved) {
 		return en
@@ -90,20 +91,20 @@ func (v *viewCore) store(ctx context.Context, key, kind string, s Snapshot, keep
 	switch {
 	case kind == kindSnapshot:
 		if keep > 1 && v.removeLegacy(ctx, key, false) != nil {
-			// We failed to delete old-format snapshots, which may hold personal data. Have the storage drop them now.
-			// Later cleanups check only the newest snapshot, so they would overlook old ones behind the one we write.
+			// We failed to delete outdated snapshots that may hold personal data, so have this write discard them. No
+			// later cleanup would find them, because it looks only at the newest snapshot.
 			keep = 1
 		}
 		s.Version = v.snapshotVersion
 	case v.isPersonal:
-		// When events can hold personal data, we distrust a permanent snapshot unless its version has this suffix.
-		// Adding the suffix is safe, because snapshotOf refuses to encode a state that has personal data.
+		// Mark this permanent snapshot as free of personal data, or readers will assume that it has some. The mark is
+		// true, because we refuse to encode a state that has personal data.
 		s.Version += notPersonal
 	}
 	return v.writeSnapshot(ctx, v.names(kind, key)[0], s, keep)
 }
 
-// notPersonal is a suffix of Snapshot.Version. It marks an epoch (a snapshot kept forever) as free of personal data.
+// notPersonal is appended to the version string of a permanent snapshot, to certify that it holds no personal data.
 const notPersonal = ".clear"
 
 // outage is a circuit breaker for the snapshot storage. For some seconds after a timeout, the view skips all optional
@@ -140,8 +141,8 @@ func (v *viewCore) writeSnapshot(ctx context.Context, name string, s Snapshot, k
 	return withTimeoutCause(ctx, v.cfg.Snapshots.Store(ctx, name, s, keep))
 }
 
-// withTimeoutCause adds errSnapshotTimeout to err if SnapshotTimeout has canceled ctx. Use it only for errors from the
-// snapshot storage, because the message says that the snapshot storage did not respond.
+// withTimeoutCause makes an error say that the snapshot storage timed out, if that is why ctx was canceled. Pass only
+// errors from that storage. Otherwise the message would blame it for another component's delay.
 func withTimeoutCause(ctx context.Context, err error) error {
 	switch {
 	case err == nil || !errors.Is(context.Cause(ctx), errSnapshotTimeout) || errors.Is(err, errSnapshotTimeout):
@@ -239,9 +240,9 @@ func (v *viewCore) names(kind, key string) []string {
 type purpose int
 
 const (
-	toSaveTime      purpose = iota // we read a snapshot only to avoid replaying all events
-	toShow                         // we read a snapshot to return its state, without applying later events
-	toReplaceEvents                // we read a snapshot because the events that it covers were deleted
+	toSaveTime      purpose = iota // as a shortcut, which saves replaying the stream from its start
+	toShow                         // to return the saved state as it is, even if newer events exist
+	toReplaceEvents                // as a substitute for events that were deleted
 )
 
 // storedEntries decodes a stream's snapshots and yields their states, in the order in which the caller should try them.
@@ -276,8 +277,8 @@ func (v *viewCore) storedEntries(ctx context.Context, key string, until int64, w
 				continue
 			}
 
-			// Snapshots from early releases do not say which definitions of the event structs they were built with. We
-			// assume the current definitions, unless a newer snapshot shows that the definitions have changed.
+			// Decide whether to trust an old-format snapshot, which does not record how the event structs were defined.
+			// Assume that the structs are still the same, unless a newer snapshot showed a change.
 			isTrustedOld := isOld && !hasChanged && v.wasExact(s)
 			switch {
 			case s.Version == v.snapshotVersion || isTrustedOld:
@@ -301,10 +302,10 @@ func (v *viewCore) storedEntries(ctx context.Context, key string, until int64, w
 	}
 }
 
-// yieldEpochs yields the state in each epoch, a permanent snapshot that lets the application delete older events.
+// yieldEpochs yields the states saved in a stream's epochs. An epoch is a snapshot that is kept permanently.
 func (v *viewCore) yieldEpochs(ctx context.Context, key string, until int64, why purpose, yield func(*entry, error) bool) bool {
 	for s, err := range v.snapshotsOfKind(ctx, 0, kindEpoch, key) {
-		// Earlier releases allowed personal data in epochs, so assume the worst unless the version says otherwise.
+		// Older releases let personal data into these snapshots. Assume that s has some, unless marked otherwise.
 		isPersonal := v.isPersonal && !strings.HasSuffix(s.Version, notPersonal)
 		isForbidden := isPersonal && why != toReplaceEvents
 		isSkipped := s.Sequence > until || isForbidden
@@ -317,7 +318,7 @@ func (v *viewCore) yieldEpochs(ctx context.Context, key string, until int64, why
 			en, err = v.restore(key, s)
 		}
 		if err == nil && isPersonal {
-			// en may hold personal data. Give it an Expiry, because we never save a snapshot of an entry that has one.
+			// Keep the personal data in en out of new snapshots. Any non-nil Expiry prevents en from being saved.
 			en.Expiry = new(erasure.Expiry)
 		}
 		if !yield(en, err) {
@@ -327,8 +328,8 @@ func (v *viewCore) yieldEpochs(ctx context.Context, key string, until int64, why
 	return true
 }
 
-// wasExact reports whether a snapshot from an earlier release is sure to decode to the values that were saved. Those
-// releases did not check that the values survive a JSON round trip.
+// wasExact reports whether we can be sure that a snapshot lost nothing when it was encoded as JSON. Earlier releases
+// did not check that before saving, so their snapshots may differ from the real state.
 func (v *viewCore) wasExact(s Snapshot) bool {
 	for key, saved := range s.Values {
 		if strings.ContainsRune(key, utf8.RuneError) || !jsonshape.WasExact(v.valueType, saved.Value) {
@@ -344,8 +345,8 @@ func (v *viewCore) snapshotsOfKind(ctx context.Context, limit time.Duration, kin
 		for i, name := range v.names(kind, key) {
 			for s, err := range v.readWithTimeout(ctx, limit, name) {
 				isOwn := s.Event != uuid.Nil
-				// Names after the first come from earlier releases, where two views could get the same name. To tell
-				// whether such a snapshot is ours, check that our stream has the event at which the snapshot was taken.
+				// Skip snapshots that belong to another view. Earlier releases could give two views the same storage
+				// name (i > 0). A snapshot is ours if our stream has the event at which it was taken.
 				if err == nil && isOwn && i > 0 {
 					isOwn, err = v.stream.hasEventOf(ctx, key, s)
 				}
@@ -394,8 +395,8 @@ func (v *viewCore) restore(key string, s Snapshot) (*entry, error) {
 		return nil, fmt.Errorf("%w: the snapshot has the invalid sequence %d", eventstore.ErrArgument, s.Sequence)
 	}
 
-	// The application can read State.Sequence and State.Time even if no event has produced a value yet. In that case
-	// s.Values is empty and the loop below restores nothing, so set both fields here.
+	// Restore the number and time of the last event, which the application can read even from a state without a value.
+	// The loop below would miss such a state, because it is not in s.Values.
 	if v.cfg.Keys == nil { // the stream has a single state, not one per key
 		en.one.Sequence = s.Sequence
 		en.one.Time = s.Time

@@ -37,16 +37,16 @@ func WaitFor(ctx context.Context, model ReadModel, tokens ...Token) error {
 func WaitForTx(ctx context.Context, model ReadModel, result TxResult) error {
 	var followed []Token
 	for _, t := range result.Tokens {
-		// With the number -1, WaitFor does not wait. It only tells us whether the read model follows this stream.
+		// Ask whether the read model follows this stream. Waiting for event -1 returns at once with the answer.
 		err := model.WaitFor(ctx, t.Stream, -1)
 		if !errors.Is(err, listener.ErrNotFollowed) {
-			// The read model may still exclude this event's type. The real wait below then returns ErrNotFollowed.
+			// Keep the token even if the read model ignores this type of event. The wait below then reports that.
 			followed = append(followed, t)
 		}
 	}
 
 	if len(followed) == 0 {
-		// The read model follows none of the transaction's streams. Pass them all, so that WaitFor returns its error.
+		// The caller has picked the wrong read model. Wait for all streams anyway, to get the error that says so.
 		followed = result.Tokens
 	}
 	return WaitFor(ctx, model, followed...)

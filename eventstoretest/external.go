@@ -104,7 +104,7 @@ func (cfg *config) serverOfOption() (*external, error) {
 		return nil, fmt.Errorf("%s: the option TLS cannot add TLS to gRPC; remove it, or name a server with TLS", e)
 	}
 
-	// The environment names a test server's TCP and HTTP addresses. Use the latter only if it may be the same server.
+	// Fall back on the HTTP address in the environment, but only if the environment is about this same server.
 	named := strings.TrimSpace(testenv.TCP.Get())
 	isOfThisServer := named == "" || named == *cfg.external
 	if e.http == "" && isOfThisServer {

@@ -70,7 +70,7 @@ func (s *Server) tlsOfGRPC() (target.TLS, error) {
 		return target.TLS{}, err
 	}
 
-	// Prefer the TLS settings in the HTTP URL. If it lacks a CA or a user certificate, use the connection string's.
+	// Start with the TLS settings of the HTTP URL, and fill in any missing certificates from the connection string.
 	settings, named := tlsOf(&web), tlsOf(&direct)
 	if settings.CA == "" && !settings.SkipVerify {
 		settings.CA = named.CA

@@ -57,8 +57,8 @@ func encodeQuery(query url.Values) string { return strings.ReplaceAll(query.Enco
 // relay routes a gRPC client's requests and replies through the proxy, so that interceptors can see them. It returns
 // the connection to use in place of the one passed in.
 func (p *proxy) relay(client net.Conn) net.Conn {
-	// Interceptors understand only frames of the TCP protocol. Our client produces those frames even for gRPC, and a
-	// bridge translates them into gRPC calls. So put the proxy between the client and its bridge.
+	// Tests can intercept only TCP protocol frames. A gRPC client builds such frames too, and hands them to a bridge
+	// that turns them into gRPC calls. So insert the proxy in front of that bridge.
 	server, bridge := memnet.Pipe()
 	if !p.serve(client, false, func() (net.Conn, error) { return server, nil }) {
 		reset(server)

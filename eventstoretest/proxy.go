@@ -66,8 +66,8 @@ func (p *proxy) open(at *port) error {
 
 	l, err := p.network.Listen("tcp", "127.0.0.1:0")
 	if err == nil && slices.ContainsFunc(p.ports, func(o *port) bool { return o.addr == l.Addr().String() }) {
-		// To simulate an outage, the proxy closes a port and reopens it later. The OS has just given us such a port, so
-		// ask for another. Keep this listener open meanwhile, or we could get the same port again.
+		// We got the port of one of our own listeners, which is closed for now to simulate an outage. Ask for another
+		// port. Release this one only afterward, or the OS could hand it out again.
 		taken := l
 		l, err = p.network.Listen("tcp", "127.0.0.1:0")
 		_ = taken.Close()

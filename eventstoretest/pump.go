@@ -54,7 +54,7 @@ type forwardingReader struct{ p *pump }
 func (k forwardingReader) Read(b []byte) (int, error) {
 	p := k.p
 
-	// The read below may block, so first forward the buffered bytes, except those that interceptors have yet to see.
+	// Send on what we have buffered before we read more, because the read may block for a long time.
 	upTo := p.parsed // hold back a partial frame, because interceptors decide on whole frames
 	if p.forwarded > p.parsed || len(p.interceptors()) == 0 {
 		upTo = len(p.buffer) // send a partial frame too, or a slow transfer would look like a dead connection
@@ -147,7 +147,7 @@ func (p *pump) forwardFrames() bool {
 		interceptors := p.interceptors()
 		if len(interceptors) == 0 || p.forwarded > start {
 			p.trace(&f, pass)
-			continue // buffered frames are forwarded together, just before we next read from the socket
+			continue // leave the frame in the buffer, which is flushed before the next read
 		}
 		if !p.forward(start) {
 			return false
@@ -234,8 +234,8 @@ func (p *pump) decide(interceptors []*interceptor, f *messages.Frame) Fault {
 	return Pass
 }
 
-// apply drops, delays or otherwise treats a frame as the test has asked. It returns more as false if forwarding must
-// stop. The caller must then discard the rest of p.from's input, unless isComplete reports that p.from is closed.
+// apply carries out the fault that a test chose for a frame, such as dropping or delaying it. more is false if
+// forwarding must stop. isComplete is true if we closed the sender's connection, so nothing is left to read.
 func (p *pump) apply(f *messages.Frame, raw []byte, fault Fault) (more, isComplete bool) {
 	switch fault.kind {
 	case drop:
@@ -272,12 +272,12 @@ func (p *pump) cut(last []byte) bool {
 		_, _ = p.to.Write(last)
 	}
 	// End with EOF rather than a TCP reset, which could destroy data that the receiver has not read yet.
-	closeWrite(p.to.Conn) // our read side stays open, and the opposite pump discards what still arrives
+	closeWrite(p.to.Conn) // reading continues, in the goroutine for the opposite direction
 	<-p.to.writeLock
 	return true
 }
 
-// makeFrame encodes the fake frame that a fault describes. The frame gets f's correlation ID, to replace or answer f.
+// makeFrame builds a fake frame that a test wants sent in place of f, or in reply to it. It has f's correlation ID.
 func (p *pump) makeFrame(f *messages.Frame, credentials []byte, fault Fault) []byte {
 	b := messages.AppendFrameStart(nil, fault.command, f.ID, credentials)
 	b, err := messages.EndFrame(append(b, fault.body...), 0)
@@ -309,7 +309,7 @@ func (p *pump) handleReadError(err error) bool {
 		p.record(err.Error())
 		p.link.sever()
 	}
-	return true // the source connection has ended, so the caller need not drain it
+	return true // there is nothing left to read from this peer
 }
 
 // forwardBytes forwards bytes without looking for frames, and returns the error that stops it.
@@ -323,8 +323,8 @@ func (p *pump) forwardBytes() error {
 		n, err := p.read(b)
 		p.buffer = append(p.buffer[:0], b[:n]...)
 		p.forwarded = 0
-		// We no longer know where frames end, so there is no safe point for a test to inject a fake reply. With -1,
-		// p.forward never reaches the end of a frame, so it never releases the write lock that an injection needs.
+		// Treat all further bytes as one frame that never ends, so that we keep holding the write lock. We cannot tell
+		// where the real frames end, and a test could otherwise inject a fake reply in the middle of one.
 		p.parsed = -1
 		if err != nil {
 			return err

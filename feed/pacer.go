@@ -39,8 +39,8 @@ func (p *pacer) wait(ctx context.Context, isLive *atomic.Bool, n int) (waited bo
 		if d == 0 {
 			break
 		}
-		// An index that is being rebuilt gets only the spare part of the rate limit, until it starts to serve searches.
-		// That can happen while we sleep, so sleep in short steps and compute the wait again after each.
+		// Sleep in short steps, because the wait may get shorter. That happens when a rebuilt index starts to serve
+		// searches, which gives it a larger share of the rate limit.
 		if err := pause.For(ctx, min(d, 50*time.Millisecond)); err != nil {
 			return true, err
 		}
@@ -61,7 +61,7 @@ func (p *pacer) take(isLive bool, n float64) time.Duration {
 
 	from := &p.all
 	if isLive {
-		// The index that serves searches has its own bucket, so that the writes of a rebuild cannot delay its updates.
+		// Give the index that serves searches its own tokens. Otherwise a rebuild could use them up and delay it.
 		from = &p.live
 	}
 	if missing := min(n, capacity) - from.tokens; missing > 1e-6 { // the threshold allows for rounding errors
@@ -71,8 +71,8 @@ func (p *pacer) take(isLive bool, n float64) time.Duration {
 	if isLive {
 		p.live.tokens -= n
 	}
-	// Every write takes tokens from p.all, but only a rebuild of the index waits for them. So a rebuild gets the spare
-	// capacity: if the limit is 100 documents per second and the index in use takes 30, the rebuild gets 70.
+	// Charge every write to the shared bucket, so that a rebuild of the index gets only what is left over. Say the
+	// limit is 100 documents per second, and the index in use takes 30. The rebuild then gets 70.
 	p.all.tokens -= n
 	return 0
 }

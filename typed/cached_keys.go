@@ -104,11 +104,12 @@ func hashOf(person string, value []byte) uint64 {
 	return maphash.Comparable(valueSeed, [2]uint64{maphash.String(valueSeed, person), maphash.Bytes(valueSeed, value)})
 }
 
-// recordValue remembers which key decrypted a piece of personal data. If the application later writes the same value,
-// we can then check whether that key was deleted in order to erase the person's data, and if so refuse the write.
+// recordValue remembers which key decrypted a value, so that we can keep erased data from being written back. A
+// person's data is erased by deleting their key. If this key is deleted, we can refuse a new write of the same value.
 func (c *cachedKeys) recordValue(person string, id keyID, value []byte) {
 	switch string(value) {
-	case `""`, "0", "false", "[]", "{}": // an empty value reveals nothing, so it may be written again after an erasure
+	// Don't track empty values. They reveal nothing about a person, so there is no reason to refuse writing them.
+	case `""`, "0", "false", "[]", "{}":
 		return
 	}
 
@@ -122,7 +123,8 @@ func (c *cachedKeys) recordValue(person string, id keyID, value []byte) {
 	c.origins[hash] = id
 }
 
-// originOf returns the ID of the key with which we decrypted this value earlier, if that key is still in the cache.
+// originOf reports whether value is a copy of data that we decrypted earlier, and returns the ID of the key used. It
+// considers only keys that are still cached.
 func (c *cachedKeys) originOf(person string, value []byte) (id keyID, found bool) {
 	hash := hashOf(person, value)
 	c.mu.Lock()
@@ -144,7 +146,8 @@ func (c *cachedKeys) forget(person string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
-	c.erasures.Add(1) // state built from decrypted data remembers this count, and expires when the count changes
+	// Invalidate any decrypted data that is cached elsewhere. Those caches watch this counter for changes.
+	c.erasures.Add(1)
 	for id := range c.known {
 		if id.person == person {
 			delete(c.known, id)

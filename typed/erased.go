@@ -37,7 +37,7 @@ func (r *Registry[E]) tracked(ctx context.Context) context.Context {
 	return TrackKeys(ctx)
 }
 
-// erasedError rejects a write that may contain personal data which was erased after the caller had read it.
+// erasedError is the error for a write that could bring back a person's data after it was erased.
 type erasedError struct{ cause error }
 
 func (e erasedError) Error() string { return e.cause.Error() }
@@ -83,30 +83,28 @@ func (e *encryption) choose(ctx context.Context, person string, value []byte) (k
 
 	k, found := e.byPerson[person]
 	if !found {
-		// We erase a person's data by deleting their key. If this value may be a copy of data that the caller has read,
-		// do not create a key yet. The old key may have been deleted, and a new one would make the erased data readable
-		// again.
+		// If the caller has read this person's data, only look up their key, and don't create one yet. The key may have
+		// been deleted since, to erase that data, and the checks below must be able to see that.
 		if isCopy || trace.Has(person) {
 			if k, found, err = e.existing(ctx, person); err != nil {
 				return k, err
 			}
 		}
-		// A person's data is erased by deleting their key. If the caller has read data with a key that is now deleted,
-		// fail, because storing the data under a new key would make it readable again. This check must come after the
-		// call of e.existing, or we would miss a key that is deleted between the check and that call.
+		// Fail if the caller has read data of this person that was erased since, or this write could bring it back.
+		// Check this after fetching the key above. Otherwise, we would miss an erasure between the two steps.
 		if err := trace.Check(ctx, person, e.stored); err != nil {
 			return k, err
 		}
 	}
 
 	if isCopy && (!found || k.id() != origin) {
-		// The value's original key was deleted to erase it. Encrypting it with a new key would make it readable again.
+		// Refuse the write. The value is a copy of data that was erased since, and storing it would undo the erasure.
 		cached.forget(person)
 		return k, &erasure.Error{Person: person}
 	}
 
 	if !found {
-		// Create the key after the checks for erased data, so that a write which they reject leaves no new key behind.
+		// Create a missing key only now that the write has passed all checks. A rejected write must not leave one.
 		if k, err = e.create(ctx, person); err != nil {
 			return k, err
 		}

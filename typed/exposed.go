@@ -39,8 +39,8 @@ type reference struct {
 	hidden  bool
 }
 
-// elementIndex stands in for the field path of a value inside a map, slice, array or interface. We never encrypt those
-// values, even if they have a "personal" tag. No real path contains -1, so isEncrypted is false for this one.
+// elementIndex is a dummy field path for values inside a map, slice, array or interface. We never encrypt such values,
+// even if they are tagged "personal". The -1 ensures that the path matches no encrypted field.
 var elementIndex = []int{-1}
 
 // in returns the name of a field in v that is tagged "personal" but would be stored unencrypted, or "" if none is.
@@ -56,8 +56,8 @@ func (s *search) in(v reflect.Value, index []int, hidden bool) (name string) {
 	case reflect.Pointer:
 		return s.in(v.Elem(), index, hidden)
 	case reflect.Interface:
-		// Reset hidden to false, so that we skip unexported fields inside the interface. It may hold an object that
-		// other goroutines are changing, such as a logger, and reading those fields could be a data race.
+		// Look only at exported fields inside an interface (hence false). It may hold a shared object such as a logger,
+		// and reading that object's private fields could be a data race.
 		return s.in(v.Elem(), elementIndex, false)
 	case reflect.Struct:
 		for i := 0; i < v.NumField() && name == ""; i++ {
@@ -92,8 +92,8 @@ func (s *search) visited(v reflect.Value, index []int, hidden bool) bool {
 	r := reference{t: v.Type(), hidden: hidden}
 	switch v.Kind() {
 	case reflect.Pointer:
-		// If two fields point to the same struct, it is serialized twice, and perhaps only one copy is encrypted. So do
-		// not mark a pointer as searched if it leads to an encrypted field, or we would skip the unencrypted copy.
+		// Don't mark a pointer as searched if there is an encrypted field behind it. A second field may point to the
+		// same struct, and be stored unencrypted. We would miss that leak if we skipped the pointer the second time.
 		leadsTo := func(f personalField) bool {
 			return len(index) < len(f.index) && slices.Equal(f.index[:len(index)], index)
 		}

@@ -34,7 +34,7 @@ type lookup struct {
 	keys Keys            // nil if the registry has no key store
 }
 
-// A registry that has no store for encryption keys uses noKeys and noEncryption. They are shared, so never modify them.
+// noKeys and noEncryption are used when encryption is not configured. They are shared, so never modify them.
 var (
 	noKeys       keyring   = lookup{}
 	noEncryption encrypter = new(encryption)
@@ -65,8 +65,8 @@ func (l lookup) base() context.Context {
 	return l.ctx
 }
 
-// logger returns the logger for problems with personal data. If the encryption keys are stored in event streams, that
-// is the logger of the key store's client. Otherwise it is the default logger.
+// logger returns the logger for warnings about personal data. It borrows the logger of the database client that stores
+// the encryption keys. If the keys are stored elsewhere, it uses the default logger.
 func (l lookup) logger() *slog.Logger {
 	keys := l.keys
 	if cached, ok := keys.(*cachedKeys); ok {
@@ -92,7 +92,7 @@ func (l lookup) find(person string, id keyID) (k Key, found bool, err error) {
 		k, expiry, err = cached.findID(ctx, person, id)
 		found = expiry != nil
 	} else {
-		// Callers may cache decrypted data only as long as its key is cached. We have no key cache, so they must not.
+		// Key caching is disabled, so make decrypted data expire at once. It must not be cached longer than its key.
 		expiry = &erasure.Expiry{Until: time.Now()}
 		k, found, err = findStored(ctx, l.keys, person, id)
 	}
@@ -103,8 +103,8 @@ func (l lookup) find(person string, id keyID) (k Key, found bool, err error) {
 		return k, false, nil
 	}
 
-	// If the context tracks which keys the caller has used, add this one. The caller may copy the decrypted data into a
-	// new event. If the key has been deleted by then, we refuse that write, because it would bring back erased data.
+	// Record in the context that the caller has read data with this key. Say the key is then deleted to erase that
+	// data. We can now refuse the caller's next write for this person, which might otherwise bring the data back.
 	if trace, keys := erasure.From(ctx), l.keys; trace != nil {
 		read := erasure.Key{
 			Person:   person,
@@ -119,8 +119,8 @@ func (l lookup) find(person string, id keyID) (k Key, found bool, err error) {
 	return k, true, nil
 }
 
-// decrypted records in the key cache, if there is one, which key decrypted a value. If that key is later deleted to
-// erase the person's data, the record lets us refuse to store the value again, which would undo the erasure.
+// decrypted tells the key cache, if there is one, which key has decrypted a value. If that key is later deleted to
+// erase the person's data, we can recognize the value and refuse to store it again.
 func (l lookup) decrypted(person string, id keyID, value []byte) {
 	if cached, ok := l.keys.(*cachedKeys); ok {
 		cached.recordValue(person, id, value)

@@ -24,9 +24,8 @@ const personalTag = "personal"
 type personalField struct {
 	name, key string // the encrypted field's name in Go and in JSON
 	person    string // the JSON key of the field with the person's ID
-	// ownPerson is the JSON key of the ID field in the same struct as the encrypted field. It differs from person if
-	// that struct is embedded and an outer field shadows its ID field. Encoding fails if they identify different
-	// people.
+	// ownPerson is the JSON key of the ID field in the same struct as the encrypted field. If that struct is embedded,
+	// an outer field can shadow this ID. Encoding then fails if the two IDs name different people.
 	ownPerson       string
 	index           []int        // the path to the field, for reflect.Value.FieldByIndex
 	personIndex     []int        // the path to the field with the person's ID
@@ -43,8 +42,8 @@ type secret struct {
 // sealedMarker occurs in the JSON of every event that has encrypted values.
 var sealedMarker = []byte(`"$sealed"`)
 
-// escapedMarker is "$sealed" with the $ written as a JSON escape, so it decodes to the same string. We write it where
-// the application's own data looks like an encrypted value. Readers search the raw bytes, so they do not decrypt it.
+// escapedMarker is another way to spell "$sealed" in JSON. We use it in application data that happens to look like an
+// encrypted value. Readers search only for the plain spelling, so they will not try to decrypt that data.
 var escapedMarker = []byte(`"\u0024sealed"`)
 
 // secretIn parses a JSON value as an encrypted value, and reports whether it has exactly that form.

@@ -38,7 +38,7 @@ func isZeroID(id reflect.Value, encoded json.RawMessage) bool {
 
 	person := personIn(encoded)
 	if id.IsZero() {
-		// A zero struct or array is an unset ID, unless its JSON encoding is 0, because that can be a real numeric ID.
+		// Treat a zero value as unset. The exception is a type that encodes as the number 0, which can be a real ID.
 		return person != "" && person != "0"
 	}
 	return person == zeroUUID // a non-zero struct can still hold the zero UUID: uuid.NullUUID{Valid: true}

@@ -144,7 +144,7 @@ func resultMessage(r *atomicpb.ResultProto) *atomicpb.AtomicStoreMessageProto {
 	return &atomicpb.AtomicStoreMessageProto{Message: &atomicpb.AtomicStoreMessageProto_Result{Result: r}}
 }
 
-// answer hands the client's verdict on an event to the goroutine that asked for it. It drops a verdict that is late.
+// answer passes the client's response to a validation request to the goroutine that waits for it, if it still does.
 func (c *conversation) answer(m *atomicpb.ValidationResponseProto) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -154,7 +154,7 @@ func (c *conversation) answer(m *atomicpb.ValidationResponseProto) {
 	}
 }
 
-// rejection means that the client rejected an event. The validation rules run in the client, not in this service.
+// rejection is the error for an event that the client's validation refused to store.
 type rejection struct{ reason string }
 
 func (r rejection) Error() string { return r.reason }
@@ -186,7 +186,8 @@ func (c *conversation) storeIfValid(ctx context.Context, m *atomicpb.StoreIfVali
 		if !decision.GetValidationDidPass() {
 			return rejection{decision.GetReason()}
 		}
-		return c.checkAccepted(m, result) // result.Meta has just made the reply larger, so check again that it fits
+		// Check the size of our reply again, because the client's Meta has made it larger.
+		return c.checkAccepted(m, result)
 	}
 
 	var opts []atomicstore.Option
@@ -205,7 +206,8 @@ func (c *conversation) storeIfValid(ctx context.Context, m *atomicpb.StoreIfVali
 	return err
 }
 
-// ask sends a new event and the earlier events to the gRPC client, which does the validation, and awaits its verdict.
+// ask sends the client a new event and the stream's earlier events, and waits for it to say whether the new event is
+// valid. Only the client can decide that, because the validation rules are in its code.
 func (c *conversation) ask(
 	ctx context.Context, m *atomicpb.StoreIfValidProto, result *atomicpb.ResultProto,
 ) (*atomicpb.ValidationResponseProto, error) {
@@ -244,7 +246,7 @@ func (c *conversation) ask(
 	case decision := <-decided:
 		return decision, nil
 	case <-c.halfClosed:
-		if len(decided) > 0 { // the client sent its verdict just before it half-closed the gRPC stream
+		if len(decided) > 0 { // the client answered just before it closed its side of the stream
 			return <-decided, nil
 		}
 		return nil, errHalfClosed

@@ -20,8 +20,8 @@ import (
 const (
 	limitHeader  = "max-receive-bytes"
 	defaultLimit = 4 << 20
-	// If a reply is too large for the client even without its events, we truncate its strings to maxText bytes. They
-	// then fit in minLimit bytes, which is the smallest size limit that a client may set.
+	// maxText is the length to which we cut each string of an oversized reply, if dropping its events was not enough.
+	// The cut strings fit in minLimit, the lowest limit that a client may set.
 	maxText  = 2 << 10
 	minLimit = 8 << 10
 )
@@ -49,8 +49,8 @@ func (c *conversation) checkSize(m *atomicpb.AtomicStoreMessageProto) error {
 	return nil
 }
 
-// checkAccepted returns an error if the reply that we would send after accepting the new event in m is too large.
-// r must already hold the events that were stored earlier.
+// checkAccepted returns an error if the success reply for the request m would be too large for the client. That reply
+// lists the stream's earlier events, which r must already hold, followed by the new event.
 func (c *conversation) checkAccepted(m *atomicpb.StoreIfValidProto, r *atomicpb.ResultProto) error {
 	return c.checkSize(resultMessage(&atomicpb.ResultProto{
 		WasAccepted: proto.Bool(true), ProspectiveEvent: m.GetEvent(), Meta: r.GetMeta(), ScopeId: m.ScopeId, RequestId: m.RequestId,

@@ -72,7 +72,7 @@ func (it *item) isSameAppend(other *item) bool {
 	return it.First == other.First && slices.EqualFunc(it.Events, other.Events, func(a, b event) bool { return a.ID == b.ID })
 }
 
-// deleteBefore erases all but the ID of each event below the given number. It reports whether anything changed.
+// deleteBefore wipes the item's events below the given number, keeping only their IDs. It reports whether any changed.
 func (it *item) deleteBefore(number int64) (changed bool) {
 	// Keep the DynamoDB item even if all its events are deleted, because its primary key blocks a stale append:
 	//  1. Writer A reads that the last event is number 5, and then stalls.

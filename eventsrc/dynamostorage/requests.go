@@ -74,7 +74,7 @@ func (s *Storage) items(ctx context.Context, stream string, first, last int64, l
 func (s *Storage) itemOf(ctx context.Context, stream string, number int64) (item, error) {
 	items, err := s.items(ctx, stream, 0, max(number, 0), 1, true)
 	if err != nil || len(items) == 0 {
-		return item{}, err // if err is nil, the stream has no events
+		return item{}, err // an empty stream gives the zero item and no error
 	}
 	return items[0], nil
 }

@@ -143,7 +143,8 @@ func (s *Storage) verifyCommit(ctx context.Context, stream string, first int64, 
 		switch {
 		case err == nil && haveSameIDs(ids, events):
 			return nil
-		case err == nil && (last < first || len(ids) > 0): // the stream ends before our events, or has others there
+		// Our append failed if the stream is too short to contain our events, or has other events in their place.
+		case err == nil && (last < first || len(ids) > 0):
 			return fmt.Errorf("nothing was stored: %w", lost)
 		case err == nil:
 			err = errors.New("the events with these numbers were deleted")

@@ -20,7 +20,7 @@ const DefaultLimit = 20_000
 // their stream, and events can be large.
 const firstPageSize = 64
 
-// lastPageTimeout is the extra time after Query.Until that a filtered gRPC read in progress gets to return its page.
+// lastPageTimeout is a grace period after a scan's deadline, in which a filtered gRPC read may finish its page.
 const lastPageTimeout = time.Second
 
 // Query selects the events to count.

@@ -9,8 +9,8 @@ import (
 	"github.com/goeventstore/eventstore"
 )
 
-// wantsCauses is true if a handler's context must carry the event being handled, so that new events can name it as
-// their cause. It is process-wide, because the code that calls a handler cannot tell whether the handler needs that.
+// wantsCauses turns on passing each event to its handler's context, so that new events can record what caused them. It
+// is one switch for the whole process, because we cannot tell which handlers need it.
 var wantsCauses atomic.Bool
 
 // Enable makes HandlerContext add the event from now on.

@@ -43,7 +43,7 @@ func IsBookkeeping(e *eventstore.Event) bool {
 	return e.Type == HeldType || e.Type == RemovedType || isReport(e)
 }
 
-// isReport reports whether e is in a stream where a consumer publishes its status, or is a link or metadata for one.
+// isReport reports whether e is part of a consumer's status reporting. Links to reports and their metadata count too.
 func isReport(e *eventstore.Event) bool {
 	stream := e.Stream
 	switch e.Type {

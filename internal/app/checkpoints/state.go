@@ -61,10 +61,10 @@ const (
 	tagSeparator = ", "
 
 	epochTag = "epoch %d"
-	// layoutTag ends with a warning to the operator. Releases that predate partitions cannot parse this checkpoint, and
-	// their error message wrongly advises clearing it. That message quotes the checkpoint, so the warning shows up too.
+	// layoutTag includes "do not clear" for operators who run an older release. That release cannot parse the tag, and
+	// wrongly advises clearing the checkpoint. But its error quotes the checkpoint, and with it our warning.
 	layoutTag = "partitions %d epochs %d-%d (in use: do not clear)"
-	// roundTag marks a checkpoint whose reset has begun but not finished. Its %d is State.Round, the ID of that reset.
+	// roundTag is added to a checkpoint while a reset of its listener is in progress. The number identifies the reset.
 	roundTag   = "reset %d"
 	partialTag = "partly unknown"
 )
@@ -186,7 +186,7 @@ func parseLayout(tag string) (in Layout, round int) {
 	return in, max(round, 0)
 }
 
-// cutSuffix splits a checkpoint of the form "POSITION held REF with TAG" into those three parts; see State.
+// cutSuffix splits a checkpoint such as "after 5 held 17 with epoch 2" into "after 5", "17" and "epoch 2". See State.
 func cutSuffix(stored eventstore.Checkpoint) (at eventstore.Checkpoint, held, tag string) {
 	rest, tag, _ := strings.Cut(stored.String(), tagWord)
 	position, held, _ := strings.Cut(rest, heldWord)

@@ -5,7 +5,7 @@ import (
 	"errors"
 )
 
-// This file indexes every request ID in a stream, so that a write with Request.Once set is never stored twice.
+// This file detects duplicate writes, however old the original is, by indexing all request IDs in a stream.
 
 // NewAllRequests returns Requests that never miss a request. If they need deleted events, the error is ErrTruncated.
 func NewAllRequests(key string, cacheBytes int) *Requests {
@@ -35,15 +35,14 @@ func (r *Requests) IsCached(stream string) bool { return r.cache.Get(stream) != 
 // If it has read the stream and found the ID, it returns that request's events. Otherwise Turn.Repeated has the answer.
 func (r *Requests) Search(ctx context.Context, streams *Streams, stream, id string) (earlier *Earlier, err error) {
 	_, err = r.cache.Load(ctx, stream, func(known *index) (*index, error) {
-		// It is safe to use cached request IDs of a non-empty stream, even stale ones. If the stream has newer events,
-		// our append fails its version check, and we read the IDs in those events before we retry.
+		// Use the cached request IDs, even though newer ones may be missing. In that case the stream has grown, so our
+		// append fails with a version conflict. We then read the missing IDs before we retry.
 		if known != nil && known.Last >= 0 && !known.wasInterrupted {
 			return known, nil
 		}
 
-		// If the cache says that the stream is empty, read it anyway. Another process may since have stored this
-		// request and soft-deleted the stream. The version check treats such a stream as empty, so it would allow a
-		// duplicate.
+		// Read the stream, even if the cache says that it is empty. Say another process has since stored this request
+		// and soft-deleted the stream. It would still count as empty, so no version conflict would stop our duplicate.
 		in, err := r.read(ctx, streams, stream, known, r.window)
 		if err != nil {
 			return nil, err

@@ -50,13 +50,14 @@ type Cache[S State] struct {
 	// Purity may be nil. Once it is broken, the cache returns no state, so that each caller computes one of its own.
 	Purity *Purity
 
-	mu       sync.Mutex // guards the fields below
-	items    map[string]*list.Element
-	used     list.List // holds *item[S], the most recently used first
-	bytes    int
-	weight   int
-	oversize *list.Element       // is the latest item too large for the limits; the totals exclude it
-	loading  map[string]*loading // has the loads in progress; a value is nil until another caller waits for it
+	mu     sync.Mutex // guards the fields below
+	items  map[string]*list.Element
+	used   list.List // holds *item[S], the most recently used first
+	bytes  int
+	weight int
+	// oversize is the one item that may exceed the cache's limits. It does not count toward bytes and weight.
+	oversize *list.Element
+	loading  map[string]*loading // the keys being loaded; the value is nil while nobody waits for that load
 }
 
 type item[S State] struct {
@@ -70,7 +71,7 @@ type item[S State] struct {
 // loading represents a cache miss that one goroutine is filling while others wait for the result.
 type loading struct {
 	done       chan struct{} // closed when the load has finished and hasExpired is set
-	hasExpired bool          // is true if the loaded state has already expired, so each waiter must load its own
+	hasExpired bool          // the result expired at once, so the waiting goroutines must load for themselves
 }
 
 // size remembers the last measurement of a cached value's memory use, which is too costly to take on every update.
@@ -194,18 +195,19 @@ func (c *Cache[S]) Replace(key string, old, next S) bool {
 	if element != nil {
 		now = element.Value.(*item[S]).size
 	}
-	// Measuring a state's memory use is expensive, so do it only after enough new events, which spreads the cost over
-	// them. In between, assume that the state grows by the size of its events.
+	// Update our estimate of the state's memory use. Measuring is slow, so we do it only now and then, when enough
+	// events have been added. In between, we assume that each event adds its own size.
 	if c.Size != nil {
 		now = size{c.Size(next), en.bytes}
 	} else if added := en.bytes - now.at; element == nil || added < 0 || added > min(now.at, now.measured/4) {
 		c.mu.Unlock()
 		bytes, isWhole := sizeOf(next)
-		// If part of the state could not be measured, use the byte size of its events as an estimate for that part.
 		if !isWhole {
-			bytes += min(en.bytes, c.MaxBytes/4) // cap it, because a state can be far smaller than its events
+			// Part of the state could not be measured. Guess that it is as large as the events that it was built from.
+			// Cap the guess, because many events can add up to a small state.
+			bytes += min(en.bytes, c.MaxBytes/4)
 		}
-		now = size{bytes, en.bytes} // the growth of en.bytes from here on tells us when to measure again
+		now = size{bytes, en.bytes}
 		c.mu.Lock()
 		element = c.find(key)
 	}

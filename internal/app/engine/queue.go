@@ -17,7 +17,7 @@ const (
 	maxCallers    = 256
 	maxRoundBytes = 256 << 10
 	maxRoundTime  = 10 * time.Millisecond
-	// roundTimeout is how long a batch may wait for a slow Decide callback before we send the batch without that write.
+	// roundTimeout is how long a batch waits for a write that is slow to compute its events, before leaving it behind.
 	roundTimeout = 100 * time.Millisecond
 )
 
@@ -27,7 +27,7 @@ type queue[S any] struct {
 	round   *round[S]
 	waiting list.List   // holds *caller[S], in the order of service
 	fresh   bool        // the last batch of writes failed, so the next must not trust cached states
-	watch   *time.Timer // periodically lets waiting callers pass a slow one; nil until a caller has had to wait
+	watch   *time.Timer // checks regularly whether a slow caller is blocking the others; nil until one waits
 	// straggler is a slow caller that missed its batch and is still computing its events. The next batch waits for it.
 	straggler *caller[S]
 }
@@ -37,15 +37,15 @@ type queue[S any] struct {
 type round[S any] struct {
 	progress[S]
 	stream   string
-	queue    *queue[S]  // is the stream's queue, or nil once the stream's next batch may start
-	admits   uint64     // is the highest arrival number that may join; later callers wait for the next batch
+	queue    *queue[S]  // the queue that this batch is blocking; nil once it lets the next batch start
+	admits   uint64     // callers are numbered as they arrive, and only those up to this number may join
 	deciding *caller[S] // the caller that is now computing its events; nil once the append has started
 	members  []member[S]
 	present  int // how many members are still waiting for the result
 	events   []eventstore.EventData
 	bytes    int
-	// isSeen is true once a second caller has joined the batch, and so has seen the state that the first one computed.
-	// If the append fails, the first caller may then no longer roll that state back, because it is shared.
+	// isSeen is true once a second caller has joined the batch. That caller builds on the first one's in-memory state.
+	// So if the append fails, the first caller must not undo its changes to that state.
 	isSeen bool
 	cancel context.CancelFunc // cancels the append if it runs in its own goroutine
 	end    *Watermark         // where the stream ends after this batch; nil unless the batch succeeded
@@ -65,8 +65,8 @@ type phase int
 const (
 	waiting  phase = iota // the write is queued behind others for the same stream
 	deciding              // the caller is computing the events to write
-	decided               // the caller has added its events to a batch, and waits for the append
-	cleanup               // the caller runs follow-up work after a successful append, such as saving a snapshot
+	decided               // the events are in a batch, and the caller is waiting for it to be stored
+	cleanup               // the events are stored, and the caller is doing follow-up work, like a snapshot
 	done                  // the caller has its result, or has given up
 )
 
@@ -79,9 +79,9 @@ type callerState[S any] struct {
 	round     *round[S]     // the batch that this caller has joined; not valid while it is queued or finished
 	hasEvents bool          // this caller has added at least one event to its batch
 	conflict  *conflict     // set if its append was rejected and it must back off before it retries
-	// late holds this caller's events if its batch was sent before they were ready, so that a retry can reuse them.
+	// late keeps events that this caller finished too late for their batch, so that its retry need not recompute them.
 	late *late[S]
-	// wasUnseen is true if the failed attempt's state was never shared with another caller, so it is safe to roll back.
+	// wasUnseen means that the caller may undo its failed attempt's in-memory changes, as no other caller saw them.
 	wasUnseen bool
 	isUnused  bool          // is true if nothing else refers to this struct, so a sync.Pool may recycle it
 	wake      chan struct{} // gets a value when the phase changes; nil until the caller has waited
@@ -151,7 +151,7 @@ func (e *Engine[S]) startRound(q *queue[S], r *round[S], first *caller[S]) {
 	r.give(first)
 }
 
-// give wakes a waiting caller, whose turn it now is to run its Decide callback and add the events to this batch.
+// give wakes a waiting caller and makes it the next to add its events to this batch.
 func (r *round[S]) give(c *caller[S]) {
 	r.deciding = c
 	c.round = r
@@ -184,7 +184,7 @@ func (e *Engine[S]) serve(q *queue[S]) {
 	delete(e.queues, q.stream)
 }
 
-// resume lets a stream's next batch start, if that batch was only waiting for c's slow Decide callback to return.
+// resume is called when c has stopped computing its events. If the next batch was held up for c, resume starts it.
 func (e *Engine[S]) resume(q *queue[S], c *caller[S]) {
 	if q != nil && q.straggler == c {
 		q.straggler = nil
@@ -194,7 +194,7 @@ func (e *Engine[S]) resume(q *queue[S], c *caller[S]) {
 	}
 }
 
-// await blocks until it is the caller's turn to add events to a batch. It returns nil if the write has finished.
+// await blocks until the caller may add its events to a batch. If its write finishes instead, await returns nil.
 func (e *Engine[S]) await(ctx context.Context, c *caller[S]) (*Turn[S], error) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -225,8 +225,8 @@ func (e *Engine[S]) await(ctx context.Context, c *caller[S]) (*Turn[S], error) {
 	}
 
 	r := c.round
-	// c.late holds events that were computed to follow an earlier batch, but missed it. Discard them if another write
-	// is now ahead of them, or if that batch has not succeeded. They are then based on the wrong state.
+	// The caller may have events left over that were meant to follow the previous batch directly. Throw them away if
+	// that batch has not been stored, or if another write now comes in between.
 	if c.late != nil && (len(r.members) > 0 || c.late.round.end == nil) {
 		c.late = nil
 	}
@@ -249,8 +249,8 @@ func (e *Engine[S]) await(ctx context.Context, c *caller[S]) (*Turn[S], error) {
 	return &c.turn, nil
 }
 
-// accept adds a caller's new events to the current batch. It returns true if the caller is alone in the batch and must
-// now send it. A batch with several callers is sent by a background goroutine instead.
+// accept adds a caller's new events to the current batch. It returns true if the caller must now send the batch itself.
+// That happens only when nobody else is in the batch; shared batches are sent in the background.
 func (e *Engine[S]) accept(c *caller[S], t *Turn[S], events []eventstore.EventData, outdated error) bool {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -260,7 +260,7 @@ func (e *Engine[S]) accept(c *caller[S], t *Turn[S], events []eventstore.EventDa
 	if r.deciding == c && c.alone && !t.isFirst {
 		e.sendEarly(r)
 	}
-	// The batch was sent before c could add its events. Keep those events, so that c's next attempt may reuse them.
+	// If the batch has already left without c, save c's events so that its retry need not compute them again.
 	if r.deciding != c {
 		c.uncounted++
 		if outdated == nil {
@@ -296,7 +296,7 @@ func (e *Engine[S]) accept(c *caller[S], t *Turn[S], events []eventstore.EventDa
 	switch {
 	case outdated != nil:
 		e.complete(r, outcome{err: outdated})
-	case t.isFirst && e.next(r) == nil: // no other write joins, so the caller can send the batch itself
+	case t.isFirst && e.next(r) == nil: // c is alone in the batch, so it sends the batch itself
 		return true
 	default:
 		e.proceed(r)
@@ -304,7 +304,7 @@ func (e *Engine[S]) accept(c *caller[S], t *Turn[S], events []eventstore.EventDa
 	return false
 }
 
-// next returns the write at the front of the stream's queue if it can share r's append, and otherwise nil.
+// next returns the next waiting caller if it may join batch r, and otherwise nil.
 func (e *Engine[S]) next(r *round[S]) *caller[S] {
 	if r.queue == nil || r.queue.waiting.Len() == 0 || e.Alone || r.members[0].alone {
 		return nil
@@ -348,7 +348,7 @@ func (e *Engine[S]) proceed(r *round[S]) {
 	}()
 }
 
-// sendEarly sends a batch without the caller whose turn it is. That caller is slow or must go alone, and is requeued.
+// sendEarly sends a batch now, leaving out the caller whose turn it is. That caller goes back in the queue.
 func (e *Engine[S]) sendEarly(r *round[S]) {
 	e.putBack(r.deciding)
 	r.admits = 0
@@ -361,7 +361,7 @@ func (e *Engine[S]) startWatch(q *queue[S]) {
 	}
 }
 
-// watch runs on a timer, and lets the other writes to a stream go ahead if one caller's callback takes too long.
+// watch keeps one slow caller from blocking all other writes to a stream. It runs periodically on a timer.
 func (e *Engine[S]) watch(q *queue[S]) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -377,8 +377,8 @@ func (e *Engine[S]) watch(q *queue[S]) {
 	case len(r.members) > 0:
 		if time.Since(r.startedAt) >= roundTimeout {
 			r.deciding.alone = true
-			// Engine.CallTimeout documents that 0 means that a stream's callbacks never run concurrently. The callback
-			// of r.deciding is still running, so make the next batch wait for it.
+			// Make the next batch wait until the slow caller's callback has returned. With no CallTimeout, we promise
+			// never to run two callbacks for one stream at the same time.
 			if e.CallTimeout == 0 {
 				q.straggler = r.deciding
 			}

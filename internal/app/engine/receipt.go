@@ -25,8 +25,8 @@ type receipt struct {
 	Created []string `json:"created,omitempty"` // the streams' categories, if all streams were new
 }
 
-// errHasReceipt signals that a transaction with this request ID has already committed. Transact then looks up that
-// transaction's stored result (its receipt). Users see this error only if the result is missing, hence the message.
+// errHasReceipt means that this request has already committed. Transact catches it and returns the saved result (the
+// receipt) instead. The message is worded for the only case that users see: the receipt cannot be found.
 var errHasReceipt = errors.New("the request's receipt was deleted")
 
 // receiptPart builds the extra write that records the transaction's result under its request ID.
@@ -40,12 +40,13 @@ func (tx *Transaction) receiptPart() *part {
 		}
 	}
 
-	// Store the result in a stream named after the request ID, so that a retry finds it whatever other streams it uses.
+	// Save the result in a stream named after the request ID, so that a retry can look it up by that ID alone.
 	return &part{
 		stream:  receiptPrefix + tx.id,
 		streams: NewStreams(tx.storage),
-		base:    &Watermark{Last: -1}, // the stream must not exist, as it would if this request ID had been used
-		events:  []eventstore.EventData{eventstore.JSONEvent(receiptType, r)},
+		// Require the stream to be new. If this request has already committed, the stream exists and the write fails.
+		base:   &Watermark{Last: -1},
+		events: []eventstore.EventData{eventstore.JSONEvent(receiptType, r)},
 	}
 }
 
@@ -63,23 +64,24 @@ func (tx *Transaction) newCategories() (categories []string) {
 	return slices.Compact(categories)
 }
 
-// createsLike reports whether tx and the earlier transaction r create streams with the same name prefixes. A retry may
-// generate a new name, such as "order-43" instead of "order-42", but the prefix "order" stays the same. If the prefixes
-// differ and the two share no stream, we take tx for an unrelated transaction that reuses the request ID by mistake.
+// createsLike reports whether tx creates the same kinds of streams as the earlier transaction r. This helps to
+// recognize tx as a retry of r. We compare only name prefixes, because a retry may generate a new name: the first
+// attempt creates "order-42", and the retry creates "order-43".
 func (tx *Transaction) createsLike(r *receipt) bool {
 	categories := tx.newCategories()
 	if slices.ContainsFunc(tx.parts, func(p *part) bool { return len(p.events) > 0 }) {
 		return categories != nil && slices.Equal(categories, r.Created)
 	}
 
-	// This transaction writes nothing, so its callback may have returned early, before using all the streams that the
-	// earlier transaction created. We therefore accept it as a retry if even one stream name prefix matches.
+	// This transaction writes nothing, so it may have stopped early, before it got to all its streams. Don't demand a
+	// full match then: one name prefix in common with the earlier transaction is enough.
 	return slices.ContainsFunc(categories, func(c string) bool { return slices.Contains(r.Created, c) })
 }
 
-// earlier returns the result that another call stored under the same request ID, or nil. Call it after the
-// transaction's callback, because the other call may commit while the callback runs. A commit stores the events and the
-// result atomically, so if the callback has seen the other call's events, this lookup is sure to find the result.
+// earlier returns the saved result of a previous commit with the same request ID, or nil.
+//
+// Call it after running the application's code. Otherwise we would miss a duplicate that commits while that code runs.
+// The events and the result are stored atomically, so if the code saw the duplicate's events, we find its result.
 func (tx *Transaction) earlier(ctx context.Context) ([]Stored, error) {
 	stream := receiptPrefix + tx.id
 	page, err := tx.storage.ReadPage(ctx, stream, 0, 1)

@@ -82,8 +82,8 @@ func (m *measurement) addWhole(v reflect.Value, depth int) {
 func (m *measurement) addBoxed(v reflect.Value, depth int) {
 	switch {
 	case !v.IsValid():
-	// addWhole skips the fields of a struct with a mutex, since reading them could race, and marks the total as
-	// incomplete. A value without pointers avoids that, because its type alone gives its full size.
+	// A value without pointers has a fixed size. Don't look inside it: a mutex there would needlessly mark our estimate
+	// as incomplete.
 	case shapeOf(v.Type()).isFlat:
 		m.bytes += int(v.Type().Size())
 	default:
@@ -109,7 +109,7 @@ func (m *measurement) isNew(v reflect.Value) bool {
 // shape holds the facts about a type that are needed to traverse its values.
 type shape struct {
 	isFlat  bool  // the type contains no pointers that need to be followed
-	fields  []int // lists the struct fields to visit; empty if they are guarded by a lock, which we do not hold
+	fields  []int // the indexes of the fields to visit; none if the struct has a lock, as reading them could race
 	hasLock bool  // the struct has a field of a type from package sync, or a pointer to such a type
 }
 

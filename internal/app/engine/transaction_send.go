@@ -15,11 +15,11 @@ import (
 // check verifies that the transaction saw a consistent snapshot, by confirming that no stream has changed since it was
 // read. If none has, then at the moment of the last read, every stream was in the state that the transaction saw.
 func (tx *Transaction) check(ctx context.Context, isChecked bool) (outdated error) {
-	// Reread each stream, unless isChecked says that the caller's append or fresh read already verifies the version.
+	// Reread the streams to see if they have changed. The caller sets isChecked if it verifies their versions itself.
 	errs := inParallel(tx.parts, func(p *part) bool {
-		// A reconnect overrides isChecked: a server restored from a backup may have different events under the same
-		// numbers.
-		return p.base.Last != Unknown && (!isChecked || p.hasReconnected()) // skip a stream that we could not load
+		// Always reread after a reconnect. The server may have been restored from a backup, and now have different
+		// events at the same version.
+		return p.base.Last != Unknown && (!isChecked || p.hasReconnected()) // Unknown means we never loaded it
 	}, func(p *part) error { return p.streams.confirm(ctx, p.stream, p.base, isChecked, nil).err })
 	for i, err := range errs {
 		if errors.Is(err, errOutdated) {
@@ -98,16 +98,14 @@ func (tx *Transaction) send(ctx context.Context, parts []*part) ([]eventstore.Wr
 	case IsConflict(err):
 		tx.markConflicts(err)
 		tx.conflicts++
-		// Some storages name only one stream in a conflict error, even if our cache is stale for several. Each stale
-		// stream would then cost one retry, and we could reach the retry limit. So check the versions of all streams
-		// now.
+		// After several conflicts, check all the streams at once for stale cached data. Some storages report only one
+		// stale stream per conflict, so finding them one by one could use up all our retries.
 		if tx.conflicts == conflictsBeforeCheck && slices.ContainsFunc(tx.parts, (*part).isUnchecked) {
-			_ = tx.check(ctx, false) // only an optimization: if it fails, later conflicts reveal the stale streams
+			_ = tx.check(ctx, false) // this only saves retries, so an error does not matter
 		}
 	case errors.Is(err, errors.ErrUnsupported) && !eventstore.MaybeApplied(err):
-		// Some storages reject certain transactions, such as one that reads a stream without writing to it. The
-		// application chose its writes from cached data. If that data was stale, the rejected writes may be the wrong
-		// ones, so retry.
+		// The storage does not support this transaction. But the application may have built it from stale cached data,
+		// and might build a supported one from fresh data. So retry if any stream has changed.
 		if outdated := tx.check(ctx, false); errors.Is(outdated, errOutdated) {
 			err = outdated
 		}
@@ -120,7 +118,7 @@ func (tx *Transaction) send(ctx context.Context, parts []*part) ([]eventstore.Wr
 // markConflicts records which streams caused a conflict, so that the next attempt reads them again.
 func (tx *Transaction) markConflicts(err error) {
 	eachConflict(err, func(stream string) { tx.markChanged(stream, byAnother) })
-	// If no stream got marked, the error did not say which of them had the conflict, so reread them all.
+	// Some errors don't name the conflicting stream. Assume then that every stream has changed.
 	if !slices.ContainsFunc(tx.parts, func(p *part) bool { return p.changed != unchanged }) {
 		for _, p := range tx.parts {
 			tx.markChanged(p.stream, byAnother)
@@ -136,8 +134,8 @@ func (tx *Transaction) find(ctx context.Context, parts []*part, cause error) ([]
 			continue
 		}
 		o := p.streams.find(ctx, p.stream, p.base.Last, p.events, cause)
-		// Another writer's event is where our first event would be. So our append was not stored, and if it reaches the
-		// server later, it will fail the version check. Treat this as an ordinary conflict.
+		// Another writer's event has taken the place of ours, so our append can no longer succeed. Handle this like any
+		// other conflict: mark the stream as changed, so that the retry rereads it.
 		if errors.Is(o.err, errOutdated) {
 			tx.markChanged(p.stream, byAnother)
 		}

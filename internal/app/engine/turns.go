@@ -15,10 +15,10 @@ type turns []heldTurn
 // heldTurn is a transaction's lock on one stream. It blocks other writers to that stream, but only in this process.
 type heldTurn struct {
 	stream string
-	// calling is the Unix time in nanoseconds at which the lock's holder entered an application callback, or 0 outside
-	// a callback. Writers that wait for the lock revoke it if the callback runs for longer than Engine.CallTimeout.
+	// calling is when the lock's holder started running application code, in Unix nanoseconds, or 0 if it is not
+	// running any. Waiting writers use it to take the lock away from a holder that is stuck.
 	calling *atomic.Int64
-	isLost  func() bool // reports whether this stream lock was revoked because a callback exceeded Engine.CallTimeout
+	isLost  func() bool // reports whether the lock was taken away because we held it too long in application code
 	end     func()
 }
 
@@ -65,8 +65,8 @@ func (t *turns) take(ctx context.Context, parts []*part) error {
 	return nil
 }
 
-// setCalling tells each of the transaction's stream locks whether an application callback is running. If a callback
-// runs for longer than Engine.CallTimeout, the locks are revoked, so that other writers can proceed.
+// setCalling starts or stops a timer on each of the transaction's locks. The timer runs while application code does. If
+// that code takes longer than Engine.CallTimeout, waiting writers take the lock away.
 func (t *turns) setCalling(isCalling bool) {
 	var since int64
 	if isCalling && len(*t) > 0 {

@@ -8,7 +8,7 @@ import (
 
 // A Cloner allocates memory for many copies at once. These constants limit the size of each allocation.
 const (
-	sharedEvents = 30 // limits the Event structs per allocation; 30 of them take about 4 KiB
+	sharedEvents = 30 // the most Event structs in one allocation, which comes to about 4 KiB
 	sharedBytes  = 64 << 10
 )
 
@@ -74,7 +74,7 @@ func (c *Cloner) cloneBytes(b []byte) []byte {
 // because a reference to one frame pins the buffer of the whole burst.
 func Forget(record *messages.ResolvedEvent, d *eventstore.EventDecoder) {
 	*record = messages.ResolvedEvent{HasEvent: true, HasLink: true}
-	// The decoder's fields still point into the network buffer of the last event. Lend overwrites those fields, so
-	// passing it an empty record lets the buffer be garbage collected.
+	// Decode the empty record, to overwrite the decoder's pointers into the last network buffer. Otherwise that buffer
+	// could not be garbage collected.
 	d.Lend(record)
 }

@@ -15,7 +15,7 @@ var systemLinks = []string{"$ce-", "$et-", "$bc-", "$streams"}
 // gets the link's target too. The link stays resolved if f names its kind of stream, or the event type of links. f may
 // be nil.
 func Unresolve(f *eventstore.Filter, e *eventstore.ResolvedEvent) {
-	// Leave an application's links (pointers to events) unchanged. The server's links have metadata starting with "$v".
+	// Go on only for a link (a pointer to another event) that the server generated. Its metadata starts with "$v".
 	if !e.All || e.Link == nil || !bytes.HasPrefix(e.Link.Metadata, []byte(`{"$v":"`)) {
 		return
 	}

@@ -123,7 +123,8 @@ type entry struct {
 	StartFrom     int64                                 `json:"startFrom"`
 	StartPosition string                                `json:"startPosition"` // written by servers from 21.10 on
 	Filter        *struct{ Context, Type, Data string } `json:"filter"`
-	Log           *struct {                             // holds a $all group's start and filter (embedded server only)
+	// Log is where our embedded server saves the start position and filter of a group that consumes $all.
+	Log *struct {
 		Start  eventstore.Position `json:"start"`
 		Filter *Filter             `json:"filter"`
 	} `json:"log"`

@@ -15,12 +15,12 @@ import (
 type Bound struct {
 	Client  *eventstore.Client
 	Options []eventstore.ReadOption // such as a login, but no filter
-	pages   int                     // counts the pages of the loop, which calls IsReached before each page
+	pages   int                     // how many pages the loop has asked for so far
 	end     eventstore.Checkpoint   // is the position in the log at which reading stops; zero until we look it up
 }
 
-// quietPages is how many pages a Bound lets pass before it asks the server where the log ends. A reader that is nearly
-// caught up on an idle log finishes within two pages (one with events, one empty), and so saves that request.
+// quietPages is how many pages we read before asking the server where the log ends. A reader that is nearly caught up
+// on an idle log finishes within two pages, so it never pays for that extra request.
 const quietPages = 2
 
 // IsReached reports whether the loop has read every event that was stored before it started. Call it before each page,
@@ -34,8 +34,8 @@ func (b *Bound) IsReached(ctx context.Context, next eventstore.Checkpoint) (bool
 	if b.end.IsStart() {
 		last, err := b.Client.LastEvent(ctx, eventstore.AllStreams, append(slices.Clip(b.Options), eventstore.RawLinks())...)
 		if errors.Is(err, eventstore.ErrEventNotFound) {
-			// Server 21.6 answers "not found" if the last record in the log is an internal record that it hides. Look
-			// up the last event again after the next page, when the log may have grown.
+			// We could not learn where the log ends, so keep reading and ask again before the next page. Server 21.6
+			// gives this error when the log ends with a hidden internal record.
 			return false, nil
 		}
 		if err != nil {

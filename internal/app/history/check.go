@@ -73,8 +73,8 @@ func (s Stream) fingerprintBefore(ctx context.Context, at eventstore.Checkpoint)
 	switch {
 	case isPosition && at.Exclusive():
 		at = eventstore.AtPosition(p)
-	// A log position is a pair of offsets, Commit and Prepare, and the server may leave Prepare unset. Such a position
-	// sorts before the record at Commit, so a backward read would miss that record. Use Commit for both offsets.
+	// Start the backward read just after the record at offset p.Commit. Ignore p.Prepare, the position's second offset:
+	// the server may have left it unset, and the read would then skip that record.
 	case isPosition:
 		at = eventstore.AfterPosition(eventstore.Position{Commit: p.Commit, Prepare: p.Commit})
 	case isNumber && at.Exclusive():

@@ -20,7 +20,8 @@ func (s Stream) End(ctx context.Context, unverified eventstore.Checkpoint) (even
 	}
 
 	page, err := s.Client.ReadPage(ctx, s.Name, eventstore.End, 1, s.options(eventstore.RawLinks(), eventstore.Backward())...)
-	if errors.Is(err, eventstore.ErrStreamNotFound) { // ReadPage sets page.Last even for a missing stream
+	// Not an error here: page.Last is still valid, and tells us where a deleted stream ended.
+	if errors.Is(err, eventstore.ErrStreamNotFound) {
 		err = nil
 	}
 	return eventstore.At(page.Last + 1), err
@@ -32,9 +33,8 @@ func (s Stream) IsBeyond(ctx context.Context, at, confirmed eventstore.Checkpoin
 	switch {
 	case !ordering.Before(confirmed, at):
 		return false, nil
-	// The checkpoint is past the end that the server reported. If it means "after event N", then event N does not
-	// exist. For $all, this holds only if the protocol reports exact log positions, because gRPC may report an end too
-	// early.
+	// The checkpoint claims to follow an event that lies past the reported end, so that event does not exist. Don't
+	// conclude this for $all over gRPC, where the reported end can be too early.
 	case at.Exclusive() && (!s.isAll() || s.Client.Transport().Protocol().RecordPositions):
 		return true, nil // for example, the checkpoint is "after event 7" but the last event is number 5
 	case !s.isAll():
@@ -50,7 +50,7 @@ func (s Stream) IsBeyond(ctx context.Context, at, confirmed eventstore.Checkpoin
 func endOfLog(
 	ctx context.Context, c *eventstore.Client, unverified eventstore.Checkpoint, opts []eventstore.CallOption,
 ) (eventstore.Checkpoint, error) {
-	// Position (-1, -1) stands for the end of the log. ReadPage cannot read forward from there, so send a raw request.
+	// Ask where the log ends by reading forward from (-1, -1), which means "the end". Only a raw request can do that.
 	page, err := readOne(ctx, c, &messages.AllRead{Commit: -1, Prepare: -1, Count: 1}, opts)
 	if err != nil || page.Result != messages.ReadAllSuccess {
 		// We could not learn where the log ends. Return the highest possible checkpoint, so that the caller does not
@@ -62,8 +62,8 @@ func endOfLog(
 		return eventstore.AtPosition(next), nil // the next event gets this position
 	}
 
-	// We are on gRPC, which reports the last readable event rather than the end of the log. Hidden internal records may
-	// follow that event. A checkpoint up to that event is valid, and a later checkpoint needs a further check.
+	// Accept a checkpoint at or before the last event, whose position is next. A later checkpoint needs more checks,
+	// because gRPC does not show the internal records that may follow that event.
 	at, _ := unverified.Position()
 	if at.Commit <= next.Commit {
 		return eventstore.AfterPosition(next), nil
@@ -74,9 +74,8 @@ func endOfLog(
 		return eventstore.AfterPosition(next), err
 	}
 
-	// The read above also succeeds if the checkpoint's offset is exactly the end of the log, where no record exists
-	// yet. An exclusive checkpoint means "after the record at this offset", so it would be invalid there. Check for
-	// that case.
+	// One invalid case remains: the checkpoint says "after the record at offset X", but the log ends exactly at X, so
+	// there is no such record. The read above does not catch that.
 	if unverified.Exclusive() {
 		// Read from an impossible position on purpose. Newer servers say in their error where the log ends.
 		page, err = readOne(ctx, c, &messages.AllRead{Commit: math.MaxInt64, Prepare: math.MaxInt64, Count: 1, Backward: true}, opts)

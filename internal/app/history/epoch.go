@@ -25,7 +25,7 @@ func epochOf(e *eventstore.ResolvedEvent) (projection, epoch int) {
 	// A projection starts each event's metadata with `{"$v":"ID:EPOCH:`, where the epoch changes at every reset.
 	version, isStamped := bytes.CutPrefix(e.Original().Metadata, []byte(`{"$v":"`))
 	if !isStamped || e.All {
-		return 0, 0 // no projection wrote the event, or it comes from $all, where we do not detect resets
+		return 0, 0 // not a projection's event, or read from $all, where we don't look for resets
 	}
 	return parseEpoch(version)
 }
@@ -47,8 +47,9 @@ func MayStartOver(m *Fingerprint, next *eventstore.ResolvedEvent) bool {
 	switch {
 	case projection == 0 || m.IsZero():
 		return false
-	case m.Projection == 0: // no projection wrote m's event, or an older release did not save which one did
-		// A projection's epoch changes at each reset. If there has ever been a reset, it may have come after m's event.
+	case m.Projection == 0:
+		// We have no record of which projection, if any, wrote the previous event (older releases did not save that).
+		// So play safe: if this projection has ever been reset, assume that it may have happened just now.
 		return epoch != firstEpoch
 	default:
 		return projection != m.Projection || epoch != m.Epoch
@@ -66,8 +67,8 @@ func (s Stream) CheckEpoch(ctx context.Context, m *Fingerprint, next *eventstore
 	if err != nil {
 		return err
 	}
-	// Resetting a projection deletes the events that it has written. So if the last event that the reader received is
-	// no longer in the stream, we assume that the projection was reset.
+	// The last event that we read is no longer in the stream. Report that as a reset of the projection that writes the
+	// stream, because a reset deletes the projection's old output.
 	if result != Same {
 		return fmt.Errorf("%w: %w: %q starts over at event %d",
 			eventstore.ErrHistoryChanged, ErrStartedOver, s.Name, next.Original().Number)

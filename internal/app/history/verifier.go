@@ -17,8 +17,7 @@ type Verifier struct {
 	Point
 
 	connection int64 // identifies the connection on which the reader last subscribed
-	// result says whether the server still had the reader's last event when we checked. A restore from backup can lose
-	// it.
+	// result is the outcome of the latest check that the server still has the last event that we read.
 	result CheckResult
 }
 
@@ -87,7 +86,7 @@ func (t *Verifier) fingerprintAt(ctx context.Context, to eventstore.Checkpoint) 
 	ctx, cancel := context.WithTimeout(ctx, fingerprintTimeout)
 	defer cancel()
 	m, err := t.fingerprintBefore(ctx, to)
-	// If we reconnected during the read, discard the fingerprint. It may come from a server restored from a backup.
+	// Don't trust an answer that came after a reconnect. The server may have been restored from a backup in between.
 	if err != nil || t.Reconnected() {
 		return
 	}

@@ -19,7 +19,7 @@ func (f Finder) searchAll(ctx context.Context, t time.Time) (*eventstore.Resolve
 	}
 
 	from := eventstore.End
-	examined, nextSkip := 0, longStream // after nextSkip events, we try to skip part of the log (see below)
+	examined, nextSkip := 0, longStream // once we have examined nextSkip events, we try to jump ahead
 	if f.Resume != (eventstore.Position{}) {
 		from = eventstore.AfterPosition(f.Resume)
 	}
@@ -43,10 +43,9 @@ reading:
 				continue
 			}
 
-			// This event belongs to a long stream, which, unlike the global log, can be binary-searched by time. Find
-			// that stream's oldest event at or after t. The scan can skip everything in the log that is newer than that
-			// event.
-			nextSkip = 2 * examined // space out the binary searches, so that useless ones add little to the scan's cost
+			// Try to jump closer to time t. We cannot binary-search the global log, but we can binary-search the stream
+			// that this event belongs to. Find that stream's first event at or after t, and resume the scan there.
+			nextSkip = 2 * examined // try less and less often, so that failed jumps cost little
 			if p, ok := f.oldestPosition(ctx, strings.Clone(event.Stream), event.Number, t); ok && p.Compare(e.Position) < 0 {
 				from = eventstore.AfterPosition(p)
 				continue reading
@@ -62,8 +61,8 @@ func (f Finder) oldestPosition(ctx context.Context, stream string, last int64, t
 	// usable reports whether we can start a read of the global log at this event. That takes its position in the
 	// log, which is zero if the server did not send it, as over TCP.
 	usable := func(e *eventstore.ResolvedEvent) bool {
-		// Our caller reads backward from this event, and over gRPC such a read cannot start inside a transaction. So
-		// reject events that were written in a transaction, which are those whose Commit and Prepare offsets differ.
+		// Reject an event that is part of a transaction, because gRPC cannot start a backward read there. We recognize
+		// such an event by its Commit and Prepare offsets being different.
 		return e != nil && e.Position.Commit > 0 && e.Position.Commit == e.Position.Prepare
 	}
 	// This search is only an optimization, so ignore read errors such as a deleted stream or denied access.

@@ -58,7 +58,7 @@ func (t *ServerSink) readTarget(ctx context.Context, p *Plan) error {
 	}
 
 	t.cannotReadDefaults = errors.Is(err, eventstore.ErrAccessDenied)
-	// The user must be an administrator if the reads succeeded although the ACL lets no other role read system streams.
+	// We have just read system streams. If the ACL allows only admins to do that, we must be logged in as an admin.
 	t.IsAdmin = err == nil && gainedRole(nil, p.target.defaults().Of(access.SettingsStream)[access.Read]) == ""
 	if t.cannotReadDefaults {
 		return nil
@@ -151,8 +151,8 @@ func (s Server) checksLinks(ctx context.Context) (bool, error) {
 	return !since20, err
 }
 
-// openedByLinks returns a message for each way in which links would expose protected events on the target server. A
-// link points to an event in another stream, and some servers follow it without checking that stream's ACL.
+// openedByLinks lists the ways in which users of the target server could bypass ACLs by following links. A link is an
+// event that points to another event. Some servers return that other event without checking its ACL.
 func (t *ServerSink) openedByLinks(ctx context.Context, p *Plan, protected string) (reasons []string, err error) {
 	checks, err := t.checksLinks(ctx)
 	if checks || err != nil {
@@ -194,7 +194,7 @@ func (t *ServerSink) openedByLinks(ctx context.Context, p *Plan, protected strin
 	return reasons, nil
 }
 
-// openedByServer lists how the target server could leak the protected stream: through links, or by requiring no login.
+// openedByServer lists the ways in which the target server would let users bypass the ACL of the given stream.
 func (t *ServerSink) openedByServer(ctx context.Context, p *Plan, protected string) (reasons []string, err error) {
 	reasons, err = t.openedByLinks(ctx, p, protected)
 	if err != nil {

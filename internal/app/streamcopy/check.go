@@ -13,7 +13,7 @@ func (p *Plan) Moved(s *Stream) bool {
 	return p.InUse && s.To.Last >= max(s.From.Last, 0) && s.To.Last != s.To.filler
 }
 
-// deletes reports whether a stream is deleted in the source, and we still have to delete its copy.
+// deletes reports whether we need to delete a stream on the target, because it was deleted in the source.
 func (p *Plan) deletes(s *Stream) bool {
 	from, to := &s.From, &s.To
 	switch {
@@ -61,19 +61,18 @@ func (p *Plan) check(s *Stream) {
 	}
 }
 
-// checkErasure looks for an encryption key that was erased on one server but is still readable on the other. If the
-// key's stream is fully copied and in use on the target, the stream fails. Otherwise the user gets at most a warning.
+// checkErasure looks for an encryption key that was erased on one server but survives on the other, leaving personal
+// data readable. That fails a stream that is fully copied and in use on the target. Otherwise we at most warn.
 func (p *Plan) checkErasure(s *Stream) {
 	from, to := &s.From, &s.To
 	switch {
 	case !from.IsKey && !to.IsKey:
 	case p.Moved(s) && s.First <= from.Last && (to.Hard || to.first() > s.First || to.erased > from.erased):
-		// Erasing a key must make its data unreadable everywhere. We never write to the source, so the user has to do
-		// it.
+		// We never modify the source, so ask the user to erase the key there.
 		s.fail("a key that was erased on the target is still readable in the source; erase it in the source too")
 	case p.Moved(s) && !to.Hard && to.first() < s.First:
-		// To erase the key on the target, we would have to delete the events that hold it. But we never delete from a
-		// fully copied stream that applications may already be using, so the user has to do it.
+		// Applications may already be using this stream on the target, so we must not delete from it. Ask the user to
+		// erase the key.
 		s.fail("a key that was erased in the source is still readable on the target; erase it on the target too")
 	case !to.Hard && to.first() < min(s.First, to.Last+1):
 		p.Note(noteErased, s.Name)
@@ -111,7 +110,8 @@ func (p *Plan) VerifyStream(s *Stream) {
 	switch {
 	case s.Err != nil:
 	case to.Hard && (from.Hard || p.Moved(s)):
-	case from.Hard && p.Moved(s): // we never delete a complete copy that applications may be using, so this is fine
+	case from.Hard && p.Moved(s):
+		// The stream was deleted in the source after we copied it. That is fine: applications may still use the copy.
 	case s.Stored < from.Last:
 		s.fail("event %d was removed from the source during the copy; rerun the command", s.Stored+1)
 	case from.Hard != to.Hard:
@@ -120,7 +120,8 @@ func (p *Plan) VerifyStream(s *Stream) {
 		s.fail("the last event number is %d in the copy but %d in the source", to.Last, from.Last)
 	case s.want != s.Got:
 		s.fail(eventDiffers)
-	case p.InUse: // applications are using the target, and may have deleted this stream or changed its metadata there
+	// Stop checking if applications use the target. They may have deleted the stream or edited its metadata.
+	case p.InUse:
 	case from.Soft != to.Soft:
 		s.fail("the stream is soft-deleted on only one side")
 	case from.Soft && SameRules(from.Metadata, to.Metadata):

@@ -14,7 +14,8 @@ import (
 // compare checks that the events that the target already has in each stream are a prefix of the source's events.
 // On a mismatch, it marks the stream as failed instead of returning an error.
 func (p *Plan) compare(ctx context.Context) error {
-	var lacks, skips bool // lacks: the target misses a source event; skips: it nevertheless has a later event
+	// lacks is set once we see an event that is missing on the target. skips is set if the target has a later one.
+	var lacks, skips bool
 	if slices.ContainsFunc(p.Round, func(s *Stream) bool { return s.To.Last > s.verifiedUpTo }) {
 		step := p.Progress.Begin("comparing")
 		for _, s := range p.Round {
@@ -44,8 +45,8 @@ func (p *Plan) compare(ctx context.Context) error {
 		}
 	}
 	for _, s := range p.Round {
-		// The comparison above cannot see the source's last event if that event was deleted, but we may still know its
-		// ID. If the target's stream ends with the same ID, we know that an earlier run copied it from this source.
+		// Also compare the ID of the source's last event, which the scan above may have missed if that event was
+		// deleted. A match shows that the target's events came from this source.
 		if s.From.Last >= 0 && s.From.LastID != uuid.Nil {
 			s.compareLast(s.From.Last, s.From.LastID)
 		}

@@ -52,18 +52,17 @@ func (p *Plan) outOfOrder(s *Stream, what string) error {
 
 // checkOrder verifies that the target has its events in the same order as the source.
 func (p *Plan) checkOrder(ctx context.Context, suspect bool, had []int64) error {
-	// Rereading source and target is slow, so do it only if their order hashes differ or the caller saw signs of
-	// disorder.
+	// Comparing event by event is slow. Do it only if the caller suspects a problem, or the hashes of the two servers'
+	// event sequences differ.
 	suspect = suspect || p.inSource != p.inSink
 	p.sequences = sequences{}
 	if !suspect || !p.checksOrder() {
 		return nil
 	}
 
-	// counts reports whether to compare an event. We leave out events that the source can no longer serve.
+	// counts reports whether an event takes part in the comparison. Events deleted in the source do not.
 	counts := func(s *Stream, number int64) bool {
-		// If the had argument is not nil, it holds each stream's last event number on the target before we began
-		// writing. Only the events that we have written since then need checking.
+		// If the caller passed had, skip the events that the target already had before we began to write.
 		return s != nil && s.Err == nil && s.compares(number) && (had == nil || number > had[s.index])
 	}
 	t := p.toServer
@@ -83,9 +82,8 @@ func (p *Plan) checkOrder(ctx context.Context, suspect bool, had []int64) error 
 	defer stop()
 
 	err := p.From.Events(ctx, p, func(s *Stream, e *eventstore.Event) error {
-		// A nil event marks the deletion of a stream. The source may have deleted and recreated a stream many times,
-		// but we copy only the last deletion. The deletions in the two logs need not match, so do not compare their
-		// order.
+		// Skip stream deletions, which arrive as a nil event. We copy only a stream's last deletion, so the two logs
+		// need not have the same ones.
 		if e == nil || !counts(s, e.Number) {
 			return nil
 		}

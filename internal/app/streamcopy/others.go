@@ -34,7 +34,7 @@ const (
 	ByCategory     = scope.ProjectionPrefix + "$by_category"
 	ByEventType    = scope.ProjectionPrefix + "$by_event_type"
 
-	// projectedMetadata is the public ACL with which a built-in projection overwrites the metadata of its new streams.
+	// projectedMetadata is the metadata that built-in projections give each stream they create. It lets everyone read.
 	projectedMetadata = `{"$acl":{"$r":"$all","$mr":"$all"}}`
 )
 
@@ -47,8 +47,8 @@ var (
 	systemProjections = append([]string{scope.ProjectionPrefix + "$stream_by_category"}, linkingProjections...)
 )
 
-// assumeEnabled records all built-in projections as running, unless the server has reported their state. This module's
-// own server (package server) never reports it, but runs either all of them or none.
+// assumeEnabled marks all built-in projections as running, unless we know their real state. It is meant for our
+// embedded server, which does not report that state, but always runs either all of them or none.
 func (o Others) assumeEnabled() {
 	if o[ByCategory].Data != "" {
 		return
@@ -58,7 +58,7 @@ func (o Others) assumeEnabled() {
 	}
 }
 
-// add records any server configuration that an event of a system stream contains, such as default ACLs or a user name.
+// add saves the server setting that a system event holds, if any. Examples are the default ACLs and user accounts.
 func (o Others) add(e *eventstore.Event) {
 	name, isMetadata := StreamOf(e)
 	other, kind := Other{Stream: name}, scope.KindOf(name)
@@ -81,7 +81,8 @@ func (o Others) add(e *eventstore.Event) {
 	case kind.Treatment != scope.LeftBehind:
 		return
 	case kind == scope.Definitions && e.Type != "$ProjectionUpdated":
-		return // ignore a projection's other streams, so that the list of uncopied projections names it only once
+		// A projection has several streams. Skip all but its definition, or we would list the projection repeatedly.
+		return
 	case e.Number == 0 && (name == scope.UserPrefix+"admin" || name == scope.UserPrefix+"ops"):
 		return // every server creates these two users
 	}
@@ -130,7 +131,7 @@ func (p *Plan) noteLeftBehind() {
 	}
 }
 
-// has reports whether this server has the same configuration in a system stream as other. Empty contents never match.
+// has reports whether o contains an equal entry. An entry that holds only a name cannot be compared, and never matches.
 func (o Others) has(other Other) bool {
 	own, found := o[other.Stream]
 	return found && own.Data+own.Metadata != "" &&

@@ -199,8 +199,8 @@ func (t *ServerSink) confirm(ctx context.Context, p *Plan) error {
 		step.Done.Add(1)
 	}
 
-	// On old servers, a failover can lose an append that was already acknowledged, so keep the append for resending. Do
-	// not keep an append that is itself a resend, or repeated failures could make us resend the same events forever.
+	// Remember a successful append so that we can resend it, because old servers can lose it in a failover. Do this
+	// only once per append. Otherwise we could go on resending it forever.
 	if a.isStored() && !a.repeated {
 		for t.confirmed.isFull() {
 			t.confirmed.pop()
@@ -253,9 +253,8 @@ func (t *ServerSink) restart(ctx context.Context, p *Plan, a *pipelinedAppend) e
 		return err
 	}
 
-	// A chain sends appends on one connection and fails after a reconnect. That failure tells us to resend recent
-	// appends, which a new leader may have lost. Create the chain before the write below, to notice a reconnect during
-	// it too.
+	// Start a new chain, which is a series of appends that fails if the client reconnects. We need to notice any
+	// reconnect, even during the write below, because a new leader may have lost our recent appends.
 	t.chain = t.Client.Transport(t.CallOptions()).Chain()
 	if err := t.storeAlone(ctx, a); err != nil {
 		if i := slices.IndexFunc(t.inFlight.appends, (*pipelinedAppend).isStored); i >= 0 && !eventstore.MaybeApplied(err) {
@@ -285,14 +284,13 @@ func storedOf(appends []*pipelinedAppend) string {
 
 // storeAlone writes one event synchronously, bypassing the pipeline. If the cluster has no leader, it waits for one.
 func (t *ServerSink) storeAlone(ctx context.Context, a *pipelinedAppend) error {
-	// The server verifies credentials that it has not cached asynchronously, so requests that use them can be
-	// reordered. This write makes the server cache our credentials, so that the pipelined appends that follow stay in
-	// order.
+	// As a side effect, this write makes the server cache our login. That keeps the pipelined appends after it in
+	// order: the server can reorder requests while it is checking an uncached login.
 	written, err := t.AppendOne(ctx, a.stream, eventstore.ExpectedVersion(a.number-1), a.event)
 	a.position = written.Position.Commit
 	if a.isDelete() && engine.IsConflict(err) {
-		// This append was a soft delete, which is a write to the stream's metadata. Another copy process changed that
-		// metadata first, so retry the delete based on the stream's current state.
+		// We tried to delete the stream by writing its metadata, but another copy process wrote that metadata first.
+		// Fall back to ServerSink.delete, which works from the stream's current state.
 		return t.delete(ctx, a.s)
 	}
 	return err

@@ -13,13 +13,14 @@ import (
 	"github.com/goeventstore/eventstore/internal/protocol/streammeta"
 )
 
-// This file copies stream deletions. A server soft-deletes a stream by setting a special value in its metadata. We can
-// write that value ourselves, which, unlike the server's delete call, can be pipelined and keeps the other metadata.
+// This file repeats the source's stream deletions on the target. A soft delete is just a marker in the stream's
+// metadata, so we often write that marker ourselves. Unlike the server's delete call, such a write can be pipelined,
+// and it preserves the rest of the metadata.
 
-// deletion holds what we know about the value that the target server writes to mark a stream as soft-deleted.
+// deletion describes how the target server marks a stream as soft-deleted, which depends on the server's version.
 type deletion struct {
-	deletedTB int64 // is the "truncate before" ($tb) metadata value that means "deleted", or 0 if not yet known
-	seenTB    bool  // is true if we read deletedTB back after a real delete, false if we inferred it
+	deletedTB int64 // setting a stream's "truncate before" to this value deletes the stream; 0 if not yet known
+	seenTB    bool  // we have seen the server itself write deletedTB, so the value is not just a guess
 }
 
 // isPlainDelete reports whether Client.Delete can reproduce the stream's soft delete. It cannot if the stream has other
@@ -49,8 +50,8 @@ func (t *ServerSink) findDeletedTB(ctx context.Context, p *Plan) error {
 	if !errors.As(err, &conflict) {
 		return p.handleWriteError(p.Round[i], err)
 	}
-	// Servers before 4.0 mark a stream as deleted with MaxInt32 instead of MaxInt64. We recognize them by their
-	// conflict error, which omits the stream's actual version, so that conflict.Actual is Any.
+	// Only servers before 4.0 leave the actual version out of a conflict error. Those servers use a 32-bit marker for
+	// deleted streams.
 	if conflict.Actual == eventstore.Any {
 		t.deletedTB = streammeta.Deleted32
 	}
@@ -87,8 +88,8 @@ func (t *ServerSink) deleteInOrder(ctx context.Context, p *Plan, s *Stream) erro
 		return p.handleWriteError(s, err)
 	}
 
-	// A soft delete only sets a special "truncate before" value in the stream's metadata. Read the value that this
-	// server used, so that further deletes can be pipelined metadata writes, which are faster.
+	// Read back the marker that this delete left in the stream's metadata. We can then delete further streams by
+	// writing the same marker ourselves, which is faster because writes can be pipelined.
 	to := NoStream
 	if err := t.readMetadata(ctx, s.Name, &to); err != nil && !transport.IsDeniedByNode(err) {
 		return p.handleWriteError(s, err)

@@ -20,8 +20,8 @@ type Stream struct {
 	Err          error   // why the stream is not copied
 
 	Repeats    map[int64]*Repeat   // the event numbers that $all of the source has twice in this round
-	deletedAt  eventstore.Position // is the position at which the source server's log deletes this stream
-	truncation int64               // is the lowest "truncate before" value that the copied stream may have
+	deletedAt  eventstore.Position // where this stream's latest deletion is in the source's log
+	truncation int64               // the copy must hide all events below this number
 	linkedBy   *Stream             // a stream that has a link to this stream, or nil
 	deletes    bool                // we still have to repeat the source's delete of this stream on the target
 
@@ -32,10 +32,11 @@ type Stream struct {
 	Stored     int64  // the last event that the sink has, or that is on its way there
 	want       uint64 // the sum of the hashes of the compared events in the source
 	Got        uint64 // the sum of their hashes in the sink
-	sameLastID bool   // is true if the target's last event has the same number and ID as an event in the source
+	sameLastID bool   // the target's last event matches a source event by number and ID, so it is a copy
 	waiting    []eventstore.EventData
 
-	prepared eventstore.ExpectedVersion // is the version of the target's metadata stream after ServerSink.prepare
+	// prepared is the version of the stream's metadata on the target, once we have set the stream up for copying.
+	prepared eventstore.ExpectedVersion
 }
 
 // Size is the size of an event.
@@ -162,8 +163,8 @@ func (p *Plan) recordLink(from, to *Stream) {
 	if to.linkedBy == nil {
 		p.linked = append(p.linked, to)
 	}
-	// A link can leak its event to users who may read only the link's stream. We later check just one linking stream
-	// for this leak, so prefer a stream without metadata: it has no ACL of its own to keep readers out.
+	// Remember just one of the streams that link here, for a later check that links do not bypass ACLs. Prefer one
+	// without metadata: it has no ACL of its own, so it is the most likely to leak.
 	if to.linkedBy == nil || from.From.Metadata == nil {
 		to.linkedBy = from
 	}

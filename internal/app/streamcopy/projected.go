@@ -26,17 +26,17 @@ func (p *Plan) protections() []Other {
 	})
 }
 
-// protection is metadata, such as an ACL, that a user set on a projection's output stream. The target needs it too.
+// protection is an ACL or other metadata that a user set on a server-generated stream, and that we must copy.
 type protection struct {
 	Other
 
-	// completed is true once we have set the metadata after the server created the stream, so it will not be
-	// overwritten.
+	// completed is true once we have set the metadata and the stream exists. Until then, the server can still overwrite
+	// the metadata, which it does when it creates the stream.
 	completed bool
 }
 
-// checkProtections fails the run if we must copy user-set metadata to a projection's stream, but that stream has
-// conflicting or unreadable metadata on the target.
+// checkProtections checks that we can safely copy the metadata, such as ACLs, of server-generated streams. It rejects
+// the copy if the target has different metadata of its own, or does not let us read it.
 func (t *ServerSink) checkProtections(ctx context.Context, p *Plan) error {
 	before := t.protections
 	t.protections = make(map[string]*protection)
@@ -80,8 +80,8 @@ func (t *ServerSink) checkProtections(ctx context.Context, p *Plan) error {
 // checkProjections warns about built-in projections that run in the source but not on the target. We do not copy their
 // output, so the target would be left without it.
 func (t *ServerSink) checkProjections(ctx context.Context, p *Plan, isLast bool) {
-	// Some servers reveal that a projection runs only through its output, and an empty target produces none. By the
-	// last check the events are copied, so drop the inconclusive answers from the cache and ask again.
+	// Forget the earlier "don't know" answers, so that we ask again. On some servers we can tell that a projection runs
+	// only from its output, and there is no output until we have copied some events.
 	if isLast {
 		maps.DeleteFunc(t.Projections, func(_ string, state ProjectionState) bool { return state == PerhapsRunning })
 	}
@@ -124,15 +124,15 @@ func (t *ServerSink) protecting(ctx context.Context, f func() error) error {
 	if len(t.protections) > 0 {
 		running.Go(func() {
 			for pause.For(during, protectInterval) == nil {
-				_ = t.protect(during) // a lasting error is reported by awaitProtections, which retries after the copy
+				_ = t.protect(during) // ignore errors; we retry after the copy, and report them then
 			}
 		})
 	}
 	return f()
 }
 
-// awaitProtections waits briefly for the target server's projections to create their output streams, and sets the
-// users' ACLs on those streams. An ACL that is set any earlier is overwritten when the stream is created.
+// awaitProtections copies the ACLs of server-generated streams, waiting briefly for the target to create those streams.
+// The wait is needed because the server resets a stream's ACL when it creates the stream.
 func (t *ServerSink) awaitProtections(ctx context.Context, p *Plan, since time.Time) error {
 	mayBeCreated := func(o *protection) bool {
 		return t.RunsProjection(ctx, p, scope.ProjectionPrefix+index.ProjectionOf(o.Stream)) != Stopped
@@ -149,7 +149,7 @@ func (t *ServerSink) awaitProtections(ctx context.Context, p *Plan, since time.T
 		}
 	}
 
-	// These streams do not exist yet. A projection will overwrite their ACLs when it creates them, so warn the user.
+	// Warn about each stream that the target has not created yet. Creating it will wipe out the ACL that we set.
 	for _, o := range t.pendingProtections() {
 		p.NoteEach("a projection makes its stream readable by everyone when it writes the first link; "+
 			"rerun the command once these streams exist on the target, to restore their ACLs", o.Stream)
@@ -157,8 +157,8 @@ func (t *ServerSink) awaitProtections(ctx context.Context, p *Plan, since time.T
 	return nil
 }
 
-// projectionTimeout limits how long we wait, after copying, for the target server to create the streams whose ACLs we
-// must restore. It is short because applications may be paused meanwhile, and some streams may never appear.
+// projectionTimeout is how long we wait after a copy for the target to create its server-generated streams. Keep it
+// short: applications may be paused until we finish, and some of those streams never appear.
 const projectionTimeout = 2 * time.Second
 
 func (t *ServerSink) pendingProtections() (list []*protection) {
@@ -170,25 +170,26 @@ func (t *ServerSink) pendingProtections() (list []*protection) {
 	return list
 }
 
-// protect copies user-set metadata, such as ACLs, to the output streams of the target's projections. A projection
-// overwrites the metadata when it creates its stream, so call protect repeatedly until the streams exist.
+// protect copies the ACLs and other metadata of server-generated streams to the target. Call it repeatedly until those
+// streams exist, because the server resets a stream's metadata when it creates the stream.
 func (t *ServerSink) protect(ctx context.Context) error {
 	list := t.pendingProtections()
 	return EachIndex(ctx, len(list), func(ctx context.Context, i int) error {
 		o, to := list[i], NoStream
-		// Check whether the stream exists before we write its metadata. If it does not exist yet, the server will
-		// overwrite our metadata when it creates the stream, and we will have to write it again.
+		// First find out whether the stream exists. If not, our write below will not last, because the server resets
+		// the metadata when it creates the stream.
 		link, err := t.Last(ctx, o.Stream)
 		if err == nil {
 			err = t.readMetadata(ctx, o.Stream, &to)
 		}
 		if err == nil && (to.Metadata == nil || !SameRules(to.Metadata, []byte(o.Metadata))) {
-			// The target generates this stream itself, with different event numbers, so keep its own "truncate before"
-			// value.
+			// Don't copy the source's "truncate before" event number. The target generates this stream itself, so its
+			// events are numbered differently.
 			metadata := streammeta.WithTruncateBefore([]byte(o.Metadata), RulesOf(to.Metadata).TruncateBefore)
 			_, err = t.setMetadata(ctx, o.Stream, to.Version, metadata)
 		}
-		o.completed = err == nil && link.Event != nil // once the stream has an event, the server leaves its metadata alone
+		// We are done only if the stream already existed. Otherwise the server will reset the metadata on creating it.
+		o.completed = err == nil && link.Event != nil
 		if err != nil && !engine.IsConflict(err) {
 			return fmt.Errorf("copy the metadata of %q: %w", o.Stream, err)
 		}

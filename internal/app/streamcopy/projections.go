@@ -34,8 +34,8 @@ func (t *ServerSink) RunsProjection(ctx context.Context, p *Plan, definition str
 		state = Running
 	case p.target[definition].Data != "":
 		state = Stopped
-	// Some servers, such as this module's own, run the built-in projections without reporting them. One of those
-	// projections writes to the stream named $streams, so any event there shows that they are running.
+	// As a last resort, look for output of the built-in projections, which shows that they are running. Some servers,
+	// such as our embedded one, give no other sign of it.
 	case t.HasLinks(ctx):
 		state = Running
 	}

@@ -34,13 +34,13 @@ type ServerSink struct {
 	part       logRange  // the range of the log that was read last
 	appendSize int       // how many bytes an append may have
 	verifiedAt time.Time // when the copied events were last read back from the target to verify them
-	sized      bool      // is true once trial writes have tested appendSize against the server's limit
+	sized      bool      // we have already probed the server for the largest append that it accepts
 
 	IsAdmin            bool   // the user is an administrator
 	cannotReadDefaults bool   // the user may not read the default access lists
 	checkedRules       string // holds the access settings at the last check; if they change, we recheck all streams
 	checkedLogins      bool   // we have already tested whether the target runs without authentication
-	protected          string // is any stream with restricted read access; messages about exposed data cite it
+	protected          string // the name of one stream that not everyone may read, as an example for warnings
 	protections        map[string]*protection
 }
 
@@ -149,8 +149,8 @@ func (t *ServerSink) writeMetadata(ctx context.Context, p *Plan, s *Stream) erro
 		written, err := t.setMetadata(ctx, s.Name, to.Version, metadata)
 		s.prepared = written.Last
 		switch {
-		// Writing metadata to a soft-deleted stream undeletes it. The server then writes the metadata again, to keep
-		// the old events hidden. That write may not have happened yet, so compute its result instead of reading it.
+		// Our write has undeleted the stream. The server now follows up with a metadata write of its own, to keep the
+		// old events hidden. Predict the result of that write, because a read could come too early to see it.
 		case err == nil && to.Soft:
 			to.Soft = false
 			to.Copied = true
@@ -169,8 +169,8 @@ func (t *ServerSink) writeMetadata(ctx context.Context, p *Plan, s *Stream) erro
 
 // hasMetadata reports whether a stream on the target already has the given metadata, so that no write is needed.
 func hasMetadata(to *State, metadata []byte, acceptEquivalent bool) bool {
-	// Metadata that we wrote must match byte for byte, unless acceptEquivalent is set. Otherwise equivalent JSON will
-	// do.
+	// Demand an exact match if we wrote the target's metadata, since a copy should keep the source's bytes. If someone
+	// else wrote it, or the caller set acceptEquivalent, equivalent JSON is good enough.
 	if !acceptEquivalent && (to.Copied || to.Version == eventstore.NoStream) && len(metadata) > 0 {
 		return bytes.Equal(metadata, to.Metadata)
 	}

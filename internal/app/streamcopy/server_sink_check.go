@@ -59,8 +59,8 @@ func unlessConflict(err error) error {
 
 // checkPermissions finds the streams that a user who is not an administrator cannot copy.
 func (t *ServerSink) checkPermissions(ctx context.Context, p *Plan) error {
-	// We check in advance so that a denied write cannot abort the copy halfway. An administrator is never denied. And
-	// if applications already use the target (InUse), a denied write fails only its own stream, not the whole copy.
+	// Skip this check for an admin, who is never denied. Also skip it if applications already use the target. In that
+	// mode, a denied write fails just one stream instead of aborting the copy halfway.
 	if t.IsAdmin || p.InUse {
 		return nil
 	}
@@ -147,8 +147,8 @@ func (t *ServerSink) checkSizes(ctx context.Context, p *Plan) error {
 		slices.SortFunc(large, func(a, b *Stream) int { return cmp.Compare(measure(a.largest[i]), measure(b.largest[i])) })
 		fit := sort.Search(len(large), func(j int) bool { return tooLarge(large[j], large[j].largest[i]) })
 		for _, s := range large[fit:] {
-			// The binary search assumed that the server ranks event sizes as we do. It may not, so test before failing
-			// a stream.
+			// Confirm with a trial write before we give up on this stream. The binary search above can be wrong,
+			// because the server may measure event sizes differently than we do.
 			if s.Err == nil && tooLarge(s, s.largest[i]) {
 				s.fail("%w: the target rejects one of its events, which has %d bytes; "+
 					"raise MaxAppendSize on the target, or write over TCP",

@@ -107,7 +107,8 @@ func (t *ServerSink) writeWaiting(ctx context.Context, p *Plan) error {
 	return each(ctx, streams, func(ctx context.Context, s *Stream) error {
 		events, first := s.waiting, s.Stored+1-int64(len(s.waiting))
 		s.waiting = nil
-		if t.keepsOrder { // in this mode, streams has only one element, so calls of pipeAll never overlap
+		// pipeAll must not run concurrently. That is safe here, because an ordered copy buffers one stream at a time.
+		if t.keepsOrder {
 			return t.pipeAll(ctx, p, s, first, events)
 		}
 		return p.handleWriteError(s, t.appendAll(ctx, p, s.Name, first, events))
@@ -117,7 +118,8 @@ func (t *ServerSink) writeWaiting(ctx context.Context, p *Plan) error {
 // Remove implements [Sink].
 func (t *ServerSink) Remove(ctx context.Context, p *Plan, s *Stream) error {
 	s.deletes = p.Unordered
-	if s.deletes { // in unordered mode, the stream's events may still be buffered, so delete it after all writes
+	// In an unordered copy, put off the delete until the end. Some of the stream's events may not be written yet.
+	if s.deletes {
 		return nil
 	}
 	if err := t.writeWaiting(ctx, p); err != nil {

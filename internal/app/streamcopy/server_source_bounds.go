@@ -22,16 +22,16 @@ type streamBounds struct {
 	first   int64 // the number of the oldest event that can be read; past the end if there is none
 	last    int64 // the number of the newest event, or -1 if the server did not report it
 	lastID  uuid.UUID
-	changed bool  // is true if the stream or its metadata was written after we scanned $all for events to copy
-	next    int64 // is the lowest event number written to the stream since we scanned $all, or -1 if none
+	changed bool  // someone has written to the stream or its metadata since we scanned the global log
+	next    int64 // the lowest event number written since our scan of the global log, or -1 if none
 }
 
 // Repeat is an event number that $all has more than once. A cluster before 23.10 can keep the first events of an append
 // when its leader fails. They are in $all, but not in the stream, so the next append gets the same numbers.
 type Repeat struct {
-	position eventstore.Position // is the position in $all of the newest event with the repeated number
-	id       uuid.UUID           // is the ID of the newest event in $all with the repeated number
-	shown    uuid.UUID           // is the ID of the event that the stream has at this number; Nil if deleted or expired
+	position eventstore.Position // where the latest of the events with this number is in the global log
+	id       uuid.UUID           // the ID of the latest of the events with this number
+	shown    uuid.UUID           // the ID that a read of the stream returns for this number; Nil if none
 }
 
 func (s *Stream) addRepeat(r *eventstore.ResolvedEvent) {
@@ -80,8 +80,8 @@ func (f *ServerSource) readAllBounds(ctx context.Context, p *Plan) error {
 		return err
 	}
 
-	// Scan the log entries written since our last scan. The reads above may already reflect those writes, which this
-	// round does not copy, so mark the affected streams as changed.
+	// Find the streams that were written to since our scan of the log, and mark them as changed. The reads above may
+	// include those writes, but we copy only what the scan saw.
 	later, err := f.nextRange(ctx, f.part)
 	if err != nil {
 		return err
@@ -117,11 +117,12 @@ func (f *ServerSource) readBounds(ctx context.Context, s *Stream, a *streamBound
 	switch {
 	case errors.Is(err, eventstore.ErrStreamDeleted):
 	case transport.IsDeniedByNode(err) && RulesOf(s.From.Metadata).MaxAge == 0:
-		// We lack permission to read this stream, but our scan of the global log saw its events and metadata. That is
-		// enough to copy it, because without a maximum age the metadata alone determines which events are still
-		// visible.
+		// We may not read the stream, but we can still copy it from the global log. Its events do not expire by age, so
+		// its metadata is enough to tell us which of them are deleted.
 	case errors.Is(err, eventstore.ErrAccessDenied):
-		s.fail("%w", err) // the scan cannot replace this read if a proxy denied it, or if events expire by age
+		// Give up on this stream. If its events expire by age, we need the read to tell which are left. And if the
+		// denial came from a proxy, it does not tell us what the server itself allows.
+		s.fail("%w", err)
 	case errors.As(err, &rejected):
 		s.fail("the source cannot read the stream (check its metadata): %w", err)
 	default:
@@ -165,8 +166,7 @@ func (f *ServerSource) readEnds(ctx context.Context, s *Stream, a *streamBounds)
 		}
 	}
 
-	// A failover can leave two events with one number in the global log. Read the stream to see which is the real
-	// event.
+	// After a failover, the global log can hold two events with the same number. Ask the stream which one counts.
 	for number, repeat := range s.Repeats {
 		page, err := read(eventstore.At(number))
 		if err != nil {
@@ -185,13 +185,13 @@ func (s *Stream) correctLast(a *streamBounds) {
 	from := &s.From
 	confirmsLast := a.last == from.Last && a.lastID != uuid.Nil
 	switch {
-	// An event written since our scan reuses a number that the scan saw. That happens only if a failover interrupted an
-	// earlier append, whose events then stay in the global log but never become part of the stream. Do not copy them.
+	// A new event has reused an event number that we saw in the global log. So the events that we saw from that number
+	// on never made it into the stream, because a failover interrupted their append. Don't copy them.
 	case a.next >= 0 && a.next <= from.Last:
 		from.Last = a.next - 1
 		from.LastID = uuid.Nil
-	case !a.known: // we could not read the stream, so keep the last event number from the scan of the global log
-	case !a.found && (from.Soft || a.changed): // the stream is soft-deleted, so the read does not show where it ended
+	case !a.known: // we could not read the stream, so there is nothing to correct with
+	case !a.found && (from.Soft || a.changed): // reading a soft-deleted stream does not tell us where it ended
 	case a.last < 0 && a.found: // the server did not report the last event number
 	case a.last > from.Last && a.next != from.Last+1:
 		// The stream has an event that the global log left out, which is a known bug in some server versions. See
@@ -215,21 +215,20 @@ func (s *Stream) determineFirst(a *streamBounds) {
 		s.First = byRules
 	case a.changed && from.Soft:
 		s.First = byRules
-	// The stream was written after our scan of the global log, and may have been truncated then. The log still has the
-	// truncated events, so start at byRules, the first event that was visible during the scan, if that is earlier.
+	// The stream has changed since we scanned the global log, and may have been truncated. Start no later than where it
+	// began during the scan (byRules). The log still has those events.
 	case a.changed && !expires:
 		s.First = min(s.First, byRules)
 	case a.changed || !a.known || from.Last < 0:
 	case s.First < from.FirstByRules():
-		// The source server returns events that the stream's retention settings should hide, so it must be ignoring the
-		// settings, as servers before 4.0 do if a value exceeds 32 bits. Mark them as ignored, and the stream as not
-		// deleted.
+		// The source returned events that its retention settings should hide, so it is ignoring those settings. Ignore
+		// them in the copy too. Servers before 4.0 behave this way if a setting exceeds 32 bits.
 		from.Soft = false
 		from.Ignored = true
-		from.Metadata = withoutRetention(from.Metadata) // otherwise the target would hide events that the source shows
+		from.Metadata = withoutRetention(from.Metadata) // or the target would obey them and hide those events
 	case from.Soft && a.found && RulesOf(from.Metadata).TruncateBefore == streammeta.Deleted32:
-		// Old servers treat "truncate before MaxInt32" as a soft delete. The source server does not, or our read would
-		// not have found the stream. The target might, so add one to the value to keep it an ordinary truncation.
+		// The stream is not deleted: it is just truncated at MaxInt32, which old servers use as their "deleted" marker.
+		// Truncate one event later, so that an old target does not mistake the copy for a deleted stream.
 		from.Soft = false
 		from.Metadata = streammeta.WithTruncateBefore(from.Metadata, streammeta.Deleted32+1)
 	}

@@ -30,9 +30,9 @@ type State struct {
 	Last      int64 // the number of the last event, -1 without events
 	LastID    uuid.UUID
 	RunStart  int64                      // all events from this number to Last are in the log
-	beforeRun int64                      // is the last event number in the log that is below RunStart, or -1
+	beforeRun int64                      // the last event number before the log's latest gap in numbering, or -1
 	filler    int64                      // the number of the last dummy event that replaces a deleted one, or -1
-	erased    int64                      // is the number of the last event of type ErasedKeyType, or 0
+	erased    int64                      // the number of the last event that erases an encryption key, or 0
 	IsKey     bool                       // the stream has a key of package typed
 	Metadata  []byte                     // as returned by Harmless
 	Ignored   bool                       // the server ignores the original of the metadata

@@ -12,8 +12,8 @@ var ErrErased = errors.New("the personal data were erased after they were read")
 // Error reports that new events were derived from data whose key has been erased. It matches ErrErased.
 type Error struct {
 	Person string
-	// trace identifies the operation to retry, which decrypted the person's data before the key was erased. It may be
-	// nil.
+	// trace identifies the operation that read the person's data before it was erased, so that we know which operation
+	// to retry. It may be nil.
 	trace *Trace
 }
 
@@ -55,8 +55,8 @@ func (t *Trace) Check(ctx context.Context, person string, stored map[KeyID]bool)
 	if t == nil {
 		return nil
 	}
-	// Check the enclosing operation first. If it too has used an erased key, retrying only the inner one would not
-	// help.
+	// Check the outer operation first, so that the error names the outermost one that used an erased key. That is the
+	// one that has to be retried.
 	if err := t.outer.Check(ctx, person, stored); err != nil {
 		return err
 	}

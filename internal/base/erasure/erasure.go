@@ -52,8 +52,8 @@ func (e *Expiry) And(other *Expiry) *Expiry {
 		return other
 	case other.Until.IsZero():
 		return e
-	// An Expiry watches the erasure counter of one cache of encryption keys, to notice when a key is erased. Here e and
-	// other watch different counters. The result cannot watch both, so to be safe it expires immediately.
+	// The two values use different counters to learn that an encryption key was erased. The result can watch only one
+	// counter and could miss an erasure, so make it expire at once.
 	case e.Erasures != other.Erasures:
 		return &Expiry{Until: time.Now(), keys: e.keys.union(other.keys)}
 	}
@@ -71,13 +71,13 @@ type Find func(ctx context.Context) (found bool, err error)
 // Trace collects the keys that are used with a context. It is safe for concurrent use. A nil trace stays empty.
 type Trace struct {
 	outer     *Trace // the trace of the enclosing context, or nil
-	isAttempt bool   // is true if this trace covers one try of an operation; its keys are not added to outer
+	isAttempt bool   // this trace covers a single attempt that may be retried, so it hides its keys from outer
 
 	mu           sync.Mutex // guards the fields below
 	expiry       *Expiry
 	keys         map[KeyID]Find
-	isPartial    bool      // is true if we used cached plaintext, whose encryption keys are not in the keys map
-	trustedUntil time.Time // until this time, Renew assumes that no encryption key was erased, without checking
+	isPartial    bool      // the keys map is incomplete, because some data came already decrypted from a cache
+	trustedUntil time.Time // until then, we skip the costly check that the keys still exist
 }
 
 // fewKeys is the number of encryption keys above which we may throttle the check for erased keys. Each person has their
@@ -98,10 +98,12 @@ func From(ctx context.Context) *Trace {
 	return t
 }
 
-// next returns the trace of the enclosing operation, or nil. An encryption key that t records must be recorded there
-// too, because the enclosing operation's result also contains the decrypted data, and must expire if the key is erased.
+// next returns the parent trace to which t passes on the encryption keys that it records, or nil. The parent needs them
+// because its result includes the same decrypted data, and must expire when one of those keys is erased.
 func (t *Trace) next() *Trace {
-	if t.isAttempt { // keep a failed try's erased key out of the outer trace, where it would make every retry fail too
+	// An attempt that may be retried keeps its keys to itself. Otherwise the parent would remember a key that has been
+	// erased, and every retry would fail because of that key.
+	if t.isAttempt {
 		return nil
 	}
 	return t.outer
@@ -157,8 +159,8 @@ func (t *Trace) Renew(ctx context.Context) (bool, error) {
 
 	start := time.Now()
 	keys, isPartial := t.take()
-	// The loop below verifies that each recorded encryption key still exists. But cached plaintext does not record its
-	// keys there, so we cannot tell whether they were erased. Make the caller compute the value again.
+	// Some of the data came already decrypted from a cache, so we cannot check whether its keys still exist. Make the
+	// caller compute the value again.
 	if isPartial {
 		return false, nil
 	}

@@ -69,7 +69,7 @@ func (s *keySet) union(other *keySet) *keySet {
 		return s.with(s.left.union(left), s.right.union(right))
 	}
 
-	// If both roots hold the same key, keep other's node. A later union with other can then skip the shared subtrees.
+	// On a tie, prefer other's node as the root. Sharing nodes with other makes the next union with it faster.
 	left, right := s.split(other.key)
 	return other.with(left.union(other.left), right.union(other.right))
 }

@@ -209,8 +209,8 @@ func Describe(t reflect.Type) string {
 		seen[t] = len(seen)
 
 		fmt.Fprintf(&text, "(%s", t.Kind())
-		// Checksums of this description are stored, so it should not change when Go is upgraded. That is why we ignore
-		// the marshaling methods that only newer Go versions call.
+		// Consider only the marshaling methods that all Go versions call. Otherwise a Go upgrade could change this
+		// description, and its stored checksums would no longer match.
 		if hasMethodsBeforeV2(t) {
 			fmt.Fprintf(&text, " %s", Name(t))
 		}

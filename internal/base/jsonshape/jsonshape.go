@@ -58,9 +58,8 @@ func (s shape) add(t reflect.Type, path string, addressable bool) error {
 	case marshalsBeforeV2(reflect.PointerTo(t)):
 		_, _ = fmt.Fprintf(s.out, "(%s)", Name(t))
 	default:
-		// This type marshals itself with the newer MarshalJSONTo or AppendText. A snapshot loads only if the checksum
-		// of this output matches the stored checksum, and earlier releases included such a type's fields. So keep
-		// including them.
+		// Describe the type's fields, even though it has its own marshaler (MarshalJSONTo or AppendText). Earlier
+		// releases did so, and existing snapshots load only if the description stays the same.
 		_ = s.addContent(t, path, addressable) // the type marshals itself, so its fields need not be valid for JSON
 	}
 	return nil

@@ -48,7 +48,7 @@ func (e *LossError) in(step string) *LossError {
 // location describes where a value sits inside its parents, which affects how JSON encodes and decodes it.
 type location struct {
 	byValue bool // the value is not addressable, so encoding/json does not call its pointer-receiver methods
-	methods bool // is true if custom marshaling methods handle the value, so it may change in a JSON round trip
+	methods bool // the value or a parent has a custom marshaler, which is allowed to alter the value
 	untyped bool // the value is inside an interface, so it is decoded as generic maps, slices and strings
 }
 
@@ -156,7 +156,7 @@ func (c *comparison) lostInside(a, b reflect.Value, tr *traits, at location) (lo
 		switch {
 		case a.IsZero() || a.Equal(b):
 			return nil
-		case b.IsZero(): // a nonzero value came back from JSON as zero, which is data loss even with a custom marshaler
+		case b.IsZero(): // the value came back as zero, so it was dropped; not even a custom marshaler may do that
 			return &LossError{}
 		case a.Kind() == reflect.String && !utf8.ValidString(a.String()) && strings.ContainsRune(b.String(), utf8.RuneError):
 			return &LossError{advice: adviceText}
@@ -165,12 +165,12 @@ func (c *comparison) lostInside(a, b reflect.Value, tr *traits, at location) (lo
 	}
 }
 
-// changed handles a value that differs after JSON encoding and decoding. It returns an error if that is data loss.
+// changed is called for a value that came back different from JSON. That is an error unless a custom marshaler did it.
 func (c *comparison) changed(at location) *LossError {
 	if !at.methods {
 		return &LossError{}
 	}
-	c.changes++ // not an error: a custom marshaler may rewrite a value in an equivalent form (see lostField)
+	c.changes++ // just count it, because a custom marshaler may normalize a value without losing data
 	return nil
 }
 
@@ -193,16 +193,15 @@ func (c *comparison) lostField(a, b reflect.Value, tr *traits, at location) *Los
 	}
 
 	if tr.encodes && tr.decodes && c.changes > changes && !embedsMethods(tr) {
-		// This type has its own JSON methods, and they changed a field to a different nonzero value. We assume that
-		// they rewrote the whole value in an equivalent form, so an unexported field that became zero is not data loss.
-		// For example, a decimal can go from {digits: 100, exp: -2} to {digits: 1, exp: 0}.
+		// The type's custom marshaler seems to have normalized the value, so accept unexported fields that became zero.
+		// For example, a decimal can go from {digits: 100, exp: -2} to {digits: 1, exp: 0} without losing anything.
 		return nil
 	}
 	return hidden
 }
 
-// embedsMethods reports whether a struct embeds a type with a marshaling method. If the struct inherits that method,
-// its other fields are not encoded.
+// embedsMethods reports whether a struct embeds a type with a custom marshaler. Go may promote that marshaler to the
+// outer struct, whose other fields are then silently left out of the JSON.
 func embedsMethods(tr *traits) bool {
 	for _, f := range tr.fields {
 		if f.Anonymous && traitsOf(f.Type).encodes {
@@ -266,7 +265,7 @@ func (c *comparison) lostElement(a, b reflect.Value, at location) *LossError {
 	return nil
 }
 
-// unordered helps find an element at any index of a decoded list, since a custom marshaler may sort the list.
+// unordered is a decoded list that we search regardless of order, because a custom marshaler may have sorted it.
 type unordered struct {
 	reflect.Value
 	byJSON map[string]int // maps an element's JSON to its index, as a search hint; built on first use
@@ -275,7 +274,7 @@ type unordered struct {
 // contains reports whether the element survived the JSON round trip at any position in the decoded list.
 func (c *comparison) contains(list *unordered, element reflect.Value) bool {
 	text := func(v reflect.Value) string {
-		data, _ := json.Marshal(v.Addr().Interface()) // on error we only lose a hint; the loop below tries every index
+		data, _ := json.Marshal(v.Addr().Interface()) // this JSON only speeds up the search, so an error is harmless
 		return string(data)
 	}
 
@@ -341,8 +340,8 @@ func saysEqual(a, b reflect.Value) bool {
 	return result(a.Addr().MethodByName("Equal"), b) == true || result(a.Addr().MethodByName("Cmp"), b) == 0
 }
 
-// result calls a bound method, such as a.Equal, and returns its result. It passes v, or v's address if the method takes
-// a pointer. If the method does not exist or has another signature, result returns nil.
+// result calls a one-argument method by reflection, passing v or &v as its signature requires. It returns the method's
+// result, or nil if the method is missing or does not fit.
 func result(method, v reflect.Value) any {
 	if !method.IsValid() || method.Type().NumIn() != 1 || method.Type().NumOut() != 1 {
 		return nil

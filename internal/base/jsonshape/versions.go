@@ -97,7 +97,7 @@ var (
 	embedOption  = lazy.Regexp(`,embed\b`)
 )
 
-// isMovedByV2 reports whether this binary uses encoding/json/v2 and the field's tag may give it another key than in v1.
+// isMovedByV2 reports whether a field's JSON key may have changed because this binary uses encoding/json/v2.
 func isMovedByV2(f reflect.StructField) bool {
 	tag := f.Tag.Get("json")
 	// Only encoding/json/v2 understands a tag with ",embed", or a name with unusual characters, such as json:"€".
@@ -105,9 +105,9 @@ func isMovedByV2(f reflect.StructField) bool {
 	return isV2 && isNew
 }
 
-// tagVersion returns "v2" if this binary uses encoding/json/v2 and may store the field under a different key than v1,
-// and "" otherwise. Data saved by one version would load in the other with the field left zero. To prevent that, the
-// result goes into the checksum of the type, which is saved with the data and must match when the data is loaded.
+// tagVersion returns a marker for a field whose JSON key may differ under encoding/json/v2, if this binary uses v2. The
+// marker changes the type's checksum, so data saved under the other JSON version is rejected. Otherwise that data would
+// load with the field silently left zero.
 func tagVersion(f reflect.StructField) string {
 	if isMovedByV2(f) {
 		return "v2"
@@ -135,8 +135,8 @@ func withoutV2Names(name string) string {
 	if !isV2 {
 		return name
 	}
-	// Replace jsontext.Value with its old name, json.RawMessage. In type arguments, reflect prints whole import paths,
-	// so ${1} keeps any "encoding/" prefix: List[encoding/json/jsontext.Value] becomes List[encoding/json.RawMessage].
+	// Replace jsontext.Value with its old name, json.RawMessage. ${1} handles names that include the import path:
+	// List[encoding/json/jsontext.Value] becomes List[encoding/json.RawMessage].
 	return rawMessageInV2().ReplaceAllString(name, "${1}json.RawMessage")
 }
 

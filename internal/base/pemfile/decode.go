@@ -59,7 +59,7 @@ func clean(data []byte) (text []byte) {
 }
 
 func isComment(line string) bool {
-	// Base64 data can start with // too, so treat such a line as a comment only if it has the dashes of a PEM marker.
+	// A leading "//" could also be base64 data. Count it as a comment only on a line like "// -----BEGIN ...".
 	isSlashes := strings.HasPrefix(line, "//") && strings.Contains(line, "-----")
 	return line[0] == '#' || line[0] == ';' || isSlashes
 }

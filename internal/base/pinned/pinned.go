@@ -46,6 +46,7 @@ func Dial(ctx context.Context, network, addr string) (net.Conn, error) {
 		if isFirst {
 			return c, nil
 		}
-		_ = c.Close() // a concurrent dial won, and may have reached another server, so loop and dial its address instead
+		// Another dial pinned its address first, and that may be a different server. Start over with that address.
+		_ = c.Close()
 	}
 }

@@ -10,10 +10,10 @@ var (
 	// afterKey captures what follows a key such as "password=". It takes the whole rest of the string, because a
 	// password can contain the character that separates keys.
 	afterKey = lazy.Regexp(`(?is)(?:password|passwd|pwd|credentials)["']?\s*[=:]\s*(.+)`)
-	// beforeLogin finds where a user:password may start, which is after a URL scheme, even a mistyped one. Without a
-	// scheme, any text with a colon could be a login, so only the server's default users, admin and ops, count.
+	// beforeLogin matches the text in front of a user:password, such as "tcp://" or the mistyped "tcp:/". Without such
+	// a scheme, it recognizes only the default users "admin:" and "ops:", or any colon would look like a login.
 	beforeLogin = lazy.Regexp(`^((?:[^:]*[=\s"'])?)(?:admin|ops):|^([^:]*[:/]/)`)
-	// address matches text that is clearly a host:port. Otherwise "localhost:1113" would look like a user:password.
+	// address matches a host:port such as "localhost:1113", so that we don't mistake it for a user:password.
 	address = lazy.Regexp(`(?:\[[^]]*](?::\d+)?|(?:\.\w+|localhost):\d{1,5}|:\d{0,2}(?:113|431[78]|5432))(?:$|[/?,;"'])`)
 	// hosts matches text that starts with a host and a well-known port, such as "db:5432".
 	hosts = lazy.Regexp(`^[\w.-]+:(?:\d113|5432)(?:$|[/?,;"'])`)

@@ -40,8 +40,8 @@ func (g *Group) Call(f func()) {
 
 // CallFrom calls a function of the user. It uses Call if ctx comes from Context.
 func (g *Group) CallFrom(ctx context.Context, f func()) {
-	// Only the group's own goroutines may use Call. Wait subtracts the goroutines that are inside Call from those that
-	// are running, so counting an outside goroutine could make Wait return while a member is still working.
+	// On a goroutine outside the group, just call f. Call tells Wait that there is one goroutine fewer to wait for, so
+	// using it here could make Wait return too early.
 	if ctx.Value(workerKey{g}) == nil {
 		f()
 		return
@@ -49,8 +49,9 @@ func (g *Group) CallFrom(ctx context.Context, f func()) {
 	g.Call(f)
 }
 
-// workerKey is the context key that marks a goroutine as a member of one Group. Each client has its own Group.
-type workerKey struct{ of *Group } // a callback may pass its context to another client, where it is not a member
+// workerKey is the context key that marks a goroutine as belonging to a Group. The key includes the group, so that a
+// context passed on to another client does not count as belonging to that client's group too.
+type workerKey struct{ of *Group }
 
 // Context returns a context for the goroutines of the group. It has the values of ctx, but is not canceled with it.
 func (g *Group) Context(ctx context.Context) context.Context {
@@ -84,8 +85,8 @@ func (g *Group) Wait() {
 // Logger returns a logger that calls the handler of l with Call, because that handler may close the client.
 func (g *Group) Logger(l *slog.Logger) *slog.Logger { return slog.New(userHandler{l.Handler(), g}) }
 
-// userHandler runs the application's log handler through Group.Call, so that Group.Wait does not wait for the goroutine
-// that is logging. Otherwise a handler that closes the client would wait for its own goroutine, and deadlock.
+// userHandler wraps the application's log handler so that it can safely close the client. Closing waits for the
+// client's goroutines, so it would deadlock unless we exempt the one that is logging.
 type userHandler struct {
 	slog.Handler
 	group *Group

@@ -260,7 +260,7 @@ func (r *JSONReader) number(c byte) bool {
 
 	var err error
 	switch {
-	case n > 1 && c == '0' && !strings.Contains(".eE", digits[1:2]): // unlike JSON, .NET accepts 010 and 0x10
+	case n > 1 && c == '0' && !strings.Contains(".eE", digits[1:2]): // like .NET, accept octal (010) and hex (0x10)
 		base := 8
 		if digits[1] == 'x' || digits[1] == 'X' {
 			base, digits = 16, digits[2:]

@@ -19,7 +19,7 @@ var ErrNoTranslation = errors.New("has no equivalent in Go")
 // before a final line feed, and a character above U+FFFF counts as two.
 type Regexp struct {
 	plain *regexp.Regexp // is used if the input is ASCII without line feeds, where Go and .NET behave alike
-	prog  *syntax.Prog   // is used for all other input, which our own interpreter matches by .NET's rules
+	prog  *syntax.Prog   // the pattern for our own matcher, which handles all other input by .NET's rules
 }
 
 // CompileRegexp compiles a pattern. If the error does not match ErrNoTranslation, .NET rejects the pattern too.
@@ -135,7 +135,8 @@ func (r *Regexp) simulate(text []rune) bool {
 // assertionHolds reports whether a zero-width assertion, such as ^ or \b, is true at an index in the text. It
 // also accepts a no-op instruction, which is always true.
 func assertionHolds(inst *syntax.Inst, text []rune, at int) bool {
-	if inst.Op == syntax.InstCapture { // Go has no operator for .NET's $ and \Z, so our parser borrows this one
+	// Match .NET's $ and \Z. Go has no instruction for them, so our parser uses InstCapture as a stand-in.
+	if inst.Op == syntax.InstCapture {
 		isBeforeFinalLineFeed := at == len(text)-1 && text[at] == '\n'
 		return at == len(text) || isBeforeFinalLineFeed
 	}

@@ -42,7 +42,7 @@ type Event struct {
 // AppendTo appends the event to a protobuf reply. If textIDs is true, UUIDs are written as text.
 func (e *Event) AppendTo(b []byte, textIDs bool) []byte {
 	var event, link recordEncoder
-	size := 2 // without a position, we write an empty field 4, which takes a tag byte and a length byte
+	size := 2 // the size of the empty protobuf field that means "no position"
 	if e.Commit >= 0 {
 		size = wire.SizeInt(e.Commit)
 	}
@@ -80,7 +80,7 @@ func (e *Event) AppendTo(b []byte, textIDs bool) []byte {
 // keeps the results of the sizing pass for the writing pass.
 type recordEncoder struct {
 	size    int
-	created [20]byte // caches the event's timestamp as decimal digits between the two passes
+	created [20]byte // the event's timestamp as decimal text, formatted once for both sizing and writing
 	digits  int      // how many bytes of created are used
 }
 

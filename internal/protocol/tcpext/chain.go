@@ -14,8 +14,8 @@ type Chained struct {
 	Chain uint64 // identifies the chain on its connection; not 0
 }
 
-// chainKey is written before the chain ID at the start of an encoded append, so that ChainOf can recognize it.
-var chainKey = []byte{0xa1, 0x06} // the protobuf tag of field 100, which holds the 8-byte ID of the chain
+// chainKey is the prefix that marks an encoded append as part of an ordered series (a chain). The chain's ID follows.
+var chainKey = []byte{0xa1, 0x06} // protobuf tag: field 100, fixed64
 
 // AppendTo implements messages.Request.
 func (m Chained) AppendTo(b []byte) ([]byte, error) {

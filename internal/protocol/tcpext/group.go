@@ -13,8 +13,8 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 )
 
-// The database's TCP protocol has no consumer groups on $all, the log of all events, but gRPC does. So we add these
-// protobuf fields to the TCP messages, and our adapter from TCP to gRPC translates them.
+// These are protobuf fields that we add to the database's TCP messages. They describe a consumer group on $all, the log
+// of all events. Only gRPC supports such groups, so our adapter translates the fields into gRPC calls.
 const (
 	fieldCommit  = 3 + iota // the field for Position.Commit
 	fieldPrepare            // is the number of the protobuf field that carries Position.Prepare

@@ -13,7 +13,7 @@ import (
 // CloseCursor cancels the gRPC call that serves the pages of one read. It has no reply.
 const CloseCursor messages.Command = 0xE2
 
-// PageRequest adds these protobuf fields to a read request. No version of the database's messages uses these numbers.
+// These are the numbers of our own extra protobuf fields in a read request. No server version uses these numbers.
 const (
 	fieldCursor     = 1001
 	fieldAhead      = 1002

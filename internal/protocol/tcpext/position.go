@@ -17,14 +17,15 @@ func (p Position) Before(q Position) bool {
 // bridge understands it.
 func (p Position) Marker() Position {
 	switch {
-	case p.Commit == p.Prepare: // add 1 to Commit, because clients reject a position whose Prepare exceeds its Commit
+	// Step past the event by raising Commit. Raising Prepare would make Prepare > Commit, which clients reject.
+	case p.Commit == p.Prepare:
 		return Position{p.Commit + 1, p.Prepare}
 	case p.Prepare > 0 && p.Prepare < p.Commit:
-		// Prepare is the event's own log offset, and Commit is that of its transaction's commit, which several events
-		// can share. Advance only Prepare, or a read from the result would skip the rest of the transaction.
+		// The event is part of a transaction, whose events share one Commit and differ in Prepare. Raise only Prepare.
+		// Otherwise the next read would skip the rest of the transaction.
 		return Position{p.Commit, p.Prepare + 1}
 	}
-	return p // no event has such a pair of offsets, so a read from p already returns only later events
+	return p // p is not a valid event position, so there is no event to step past
 }
 
 // Marked is the inverse of Marker. It returns false if p does not have the form of a marker.

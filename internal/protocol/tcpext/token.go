@@ -7,7 +7,7 @@ import (
 	"github.com/goeventstore/eventstore/messages"
 )
 
-// This file passes bearer tokens in TCP frames. A token goes in the body, as the password field holds only 255 bytes.
+// This file puts bearer tokens into TCP frames. They go in the body, because the password field holds only 255 bytes.
 
 // MaxToken is how many bytes the token of a call may have. Servers allow 32 KiB for all headers.
 const MaxToken = 16 << 10

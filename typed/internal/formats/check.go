@@ -48,11 +48,12 @@ func Check(events Events, name string) error {
 
 // difference lists how the event types in the code differ from the schema file that the user has committed.
 type difference struct {
-	lost   []line // are the schema file's lines that match nothing in the code, except for those marked "dropped"
+	// lost has the lines of the file that the code no longer matches. Lines that the user marked "dropped" don't count.
+	lost   []line
 	added  []line // entries that the code needs, but that the schema file lacks or marks "dropped"
-	reused []line // are the entries of added whose name the user has retired by marking it "dropped" in the schema file
+	reused []line // new fields or events that have the name of one that the user marked as removed
 
-	isDropped map[string]bool // holds the event and field paths that the user has marked "dropped" in the schema file
+	isDropped map[string]bool // the events and fields that the file marks as removed on purpose
 }
 
 func compare(f file, current []line) (d difference) {

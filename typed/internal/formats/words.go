@@ -48,7 +48,7 @@ func lowerCase(key string) string {
 		if strings.EqualFold(string(lower), string(r)) {
 			return lower
 		}
-		return r // keep r, because encoding/json treats it and its lower case as different letters, such as İ and i
+		return r // Keep a letter such as İ, because encoding/json does not match it with its lower case, i.
 	}, key)
 }
 

@@ -64,7 +64,7 @@ var table = []*Kind{
 	{Treatment: Rebuilt, patterns: []string{
 		"$stats-*", "$scavenges", "$scavenges-*", "$scavengePoints", "$epoch-information", "$event-types",
 		"$streams-created", "$mem-*", "$idx-*",
-		// ProjectionPrefix + "$*" matches the streams that define the built-in projections or list all projections.
+		// The last pattern covers the built-in projections' definitions, and the list of all projections.
 		"$users", "$users-*", ProjectionPrefix + "$*",
 	}},
 	Settings, Policies, Users, Definitions,
