@@ -12,19 +12,19 @@ import (
 	"go.etcd.io/bbolt"
 )
 
-// A block has consecutive records of the log: all records of one commit, or more. It begins with a checksum. Its key is
-// the position that its first record had when it was written. Only a scavenge changes a block, by removing records from
-// it.
+// The log is stored in blocks. A block is a checksum followed by consecutive records, all written by one bbolt
+// transaction. Its key is the position of its first record. Only a scavenge changes a block: it removes records, but
+// keeps the key.
 
-// blockBytes is the size at which a block ends, not counting its last record. Small blocks need many keys, and large
-// ones have to be read and checked for a single event.
+// blockBytes is the target size of a block: the record that reaches this size is the block's last. Smaller blocks would
+// need more keys. Larger blocks would slow down reading one event, because the whole block must be checked.
 const blockBytes = 8 << 10
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
 const (
 	checksumSize   = 4
-	recordFixed    = 4 + 1 + 5*8 + 16
+	recordFixed    = 4 + 1 + 5*8 + 16 // a record starts with its length, kind, five 64-bit numbers and event ID
 	positionSize   = 16
 	entryKeySize   = 16
 	entryValueSize = positionSize + 16
@@ -34,19 +34,19 @@ func checksum(key, records []byte) uint32 {
 	return crc32.Update(crc32.Checksum(key, castagnoli), castagnoli, records)
 }
 
-// stored is a record in a block. It refers to the memory of the block.
+// stored is a record decoded from a block. Its byte slices point into the block's memory.
 type stored struct {
 	kind                             Kind
 	stream                           uint64
 	number, commit, prepare, created int64
 	id                               []byte
 	name, typ, encoded               []byte
-	raw                              []byte
+	raw                              []byte // the whole record as it is encoded in the block
 }
 
 func (s *stored) position() Position { return Position{s.commit, s.prepare} }
 
-// appendStored appends a record. stream is the id of its stream.
+// appendStored encodes r in the format of a block and appends it to b. stream is the numeric ID of r's stream.
 func appendStored(b []byte, r *Record, stream uint64) []byte {
 	start := len(b)
 	b = append(b, 0, 0, 0, 0, byte(r.Kind))
@@ -54,12 +54,14 @@ func appendStored(b []byte, r *Record, stream uint64) []byte {
 	for _, n := range [...]int64{r.Number, r.Commit, r.Prepare, r.Created} {
 		b = binary.BigEndian.AppendUint64(b, uint64(n))
 	}
+
 	b = append(b, r.ID[:]...)
 	b = binary.AppendUvarint(b, uint64(len(r.Stream)))
 	b = append(b, r.Stream...)
 	b = binary.AppendUvarint(b, uint64(len(r.Type)))
 	b = append(b, r.Type...)
 	b = append(b, r.Encoded...)
+
 	binary.BigEndian.PutUint32(b[start:], uint32(len(b)-start))
 	return b
 }
@@ -77,7 +79,7 @@ func openBlock(key, value []byte) ([]byte, error) {
 
 var errNoRecord = fmt.Errorf("%w: invalid record", ErrDamaged)
 
-// nextStored returns the first of the records and the remaining ones.
+// nextStored decodes the first record in records, and returns the bytes that follow it.
 func nextStored(records []byte) (s stored, rest []byte, err error) {
 	if len(records) < recordFixed {
 		return s, nil, errNoRecord
@@ -86,11 +88,13 @@ func nextStored(records []byte) (s stored, rest []byte, err error) {
 	if size < recordFixed || size > len(records) {
 		return s, nil, errNoRecord
 	}
+
 	s.raw, rest = records[:size], records[size:]
 	s.kind = Kind(s.raw[4])
 	number := func(i int) int64 { return int64(binary.BigEndian.Uint64(s.raw[5+8*i:])) }
 	s.stream, s.number, s.commit, s.prepare, s.created = uint64(number(0)), number(1), number(2), number(3), number(4)
 	s.id = s.raw[recordFixed-16 : recordFixed]
+
 	var ok1, ok2 bool
 	tail := s.raw[recordFixed:]
 	s.name, tail, ok1 = cutText(tail)
@@ -101,6 +105,7 @@ func nextStored(records []byte) (s stored, rest []byte, err error) {
 	return s, rest, nil
 }
 
+// cutText splits a length-prefixed string off the front of b.
 func cutText(b []byte) (text, rest []byte, ok bool) {
 	n, size := binary.Uvarint(b)
 	if size <= 0 || n > uint64(len(b)-size) {
@@ -109,12 +114,12 @@ func cutText(b []byte) (text, rest []byte, ok bool) {
 	return b[size : size+int(n)], b[size+int(n):], true
 }
 
-// entry says which events of a stream a block has: those with the numbers from first to last, except scavenged ones. A
-// tombstone has its own entry.
+// entry is an entry of the stream index. It points to the block that holds a stream's events numbered first to last,
+// minus any that were scavenged. A tombstone always gets a separate entry.
 type entry struct {
 	stream      uint64
 	first, last int64
-	commit      int64    // of the last event
+	commit      int64    // the commit position of the entry's last event
 	block       Position // the key of the block
 }
 
@@ -131,11 +136,12 @@ func (e *entry) value() []byte {
 	return binary.BigEndian.AppendUint64(b, uint64(e.commit))
 }
 
-// parseEntry decodes an entry of the bucket streams.
+// parseEntry decodes an entry of the stream index from its key and value.
 func parseEntry(key, value []byte) (e entry, err error) {
 	if len(key) != entryKeySize || len(value) != entryValueSize {
 		return e, fmt.Errorf("%w: invalid entry %x in the stream index", ErrDamaged, key)
 	}
+
 	e.stream, e.first = binary.BigEndian.Uint64(key), int64(binary.BigEndian.Uint64(key[8:]))
 	e.block = parsePosition(value)
 	e.last, e.commit = int64(binary.BigEndian.Uint64(value[16:])), int64(binary.BigEndian.Uint64(value[24:]))
@@ -154,7 +160,8 @@ func parsePosition(b []byte) Position {
 	return Position{int64(binary.BigEndian.Uint64(b)), int64(binary.BigEndian.Uint64(b[8:]))}
 }
 
-// nameKey returns the key for the name of a stream: the name itself, or its hash if it is too long for a key.
+// nameKey returns the key under which a stream's name is stored. A long name is shortened to a prefix plus its hash, to
+// limit the size of the key.
 func nameKey(name string) []byte {
 	const longest, kept = 255, 224
 	if len(name) <= longest {
@@ -169,31 +176,34 @@ type blockWriter struct {
 	log, streams, names *bbolt.Bucket
 
 	buf   []byte
-	start int      // of the current block
-	first Position // the key of the current block
-	of    []*stagedStream
+	start int             // the offset in buf at which the current block starts
+	first Position        // the key of the current block
+	of    []*stagedStream // the streams that have events in the current block
 }
 
-// newBlockWriter returns a blockWriter that uses the memory of buf.
+// newBlockWriter returns a blockWriter that writes to tx and reuses buf as its encoding buffer.
 func newBlockWriter(tx *bbolt.Tx, buf []byte) *blockWriter {
 	w := &blockWriter{
 		log: tx.Bucket(bucketLog), streams: tx.Bucket(bucketStreams), names: tx.Bucket(bucketNames), buf: buf[:0],
 	}
-	w.log.FillPercent = 1 // keys only grow, so pages can be full
+	w.log.FillPercent = 1 // blocks are only appended, so pages need no free space for later inserts
 	return w
 }
 
+// add appends a record to the current block, and writes the block once it is full.
 func (w *blockWriter) add(r stagedRecord) error {
 	if len(w.buf) == w.start {
 		w.first = r.Position()
 		w.buf = append(w.buf, make([]byte, checksumSize)...)
 	}
+
 	id := uint64(0)
 	if s := r.stream; s != nil {
 		if err := w.identify(s, r.Stream); err != nil {
 			return err
 		}
 		id = s.head.id
+
 		e := entry{stream: id, first: r.Number, last: r.Number, commit: r.Commit, block: w.first}
 		switch {
 		case r.Number == DeletedNumber:
@@ -207,13 +217,14 @@ func (w *blockWriter) add(r stagedRecord) error {
 			w.of = append(w.of, s)
 		}
 	}
+
 	if w.buf = appendStored(w.buf, r.Record, id); len(w.buf)-w.start >= blockBytes {
 		return w.flush()
 	}
 	return nil
 }
 
-// identify gives a new stream its id.
+// identify assigns a numeric ID to a stream that has none yet, and stores the ID under the stream's name.
 func (w *blockWriter) identify(s *stagedStream, name string) (err error) {
 	if s.head.id != 0 {
 		return nil
@@ -224,16 +235,18 @@ func (w *blockWriter) identify(s *stagedStream, name string) (err error) {
 	return w.names.Put(nameKey(name), binary.BigEndian.AppendUint64(nil, s.head.id))
 }
 
-// flush ends the current block.
+// flush writes the current block and the index entries that point to it.
 func (w *blockWriter) flush() error {
 	if len(w.buf) == w.start {
 		return nil
 	}
+
 	block := w.buf[w.start:len(w.buf):len(w.buf)]
 	w.start = len(w.buf)
 	if err := putBlock(w.log, w.first, block); err != nil {
 		return err
 	}
+
 	for _, s := range w.of {
 		if err := w.streams.Put(s.entry.key(), s.entry.value()); err != nil {
 			return err
@@ -244,15 +257,15 @@ func (w *blockWriter) flush() error {
 	return nil
 }
 
-// putBlock writes a block. The first bytes are reserved for the checksum. The block must not change before the end of
-// the transaction.
+// putBlock stores a block in the log, after writing the checksum into the bytes reserved at its start. bbolt does not
+// copy the block, so the caller must not change it until the transaction ends.
 func putBlock(log *bbolt.Bucket, at Position, block []byte) error {
 	key := positionKey(at)
 	binary.BigEndian.PutUint32(block, checksum(key, block[checksumSize:]))
 	return log.Put(key, block)
 }
 
-// lastUpTo returns the last entry of a bucket whose key is not greater than key.
+// lastUpTo moves the cursor to the greatest key that is less than or equal to key, and returns that key and its value.
 func lastUpTo(c *bbolt.Cursor, key []byte) (k, v []byte) {
 	switch k, v = c.Seek(key); {
 	case k == nil:
@@ -264,16 +277,19 @@ func lastUpTo(c *bbolt.Cursor, key []byte) (k, v []byte) {
 	}
 }
 
-// records copies the records that were found, so that they stay valid. All of their bytes are in one allocation.
+// records adds copies of the found records to the page, so that they stay valid after the transaction ends. The copies
+// share one allocation for their encoded events.
 func (p *page) records(found []stored, backward bool) {
 	if backward {
 		slices.Reverse(found)
 	}
+
 	size := 0
 	for i := range found {
 		size += len(found[i].encoded)
 	}
 	made, buf := p.allocate(len(found), size)
+
 	for i := range found {
 		s, r := &found[i], &made[i]
 		*r = Record{Kind: s.kind, Number: s.number, Commit: s.commit, Prepare: s.prepare, Created: s.created}
@@ -289,23 +305,27 @@ func (p *page) records(found []stored, backward bool) {
 	p.bytes += size
 }
 
-// allocate returns memory for n records and size bytes. Earlier records keep theirs.
+// allocate returns memory for n records and size bytes of encoded events. It never overlaps the records that are
+// already in the page.
 func (p *page) allocate(n, size int) ([]Record, []byte) {
 	if !p.lent {
 		return make([]Record, n), make([]byte, 0, size)
 	}
+
 	if cap(p.made)-len(p.made) < n {
 		p.made = make([]Record, 0, max(n, 2*cap(p.made)))
 	}
 	if cap(p.buf)-len(p.buf) < size {
 		p.buf = make([]byte, 0, max(size, 2*cap(p.buf)))
 	}
+
 	made, buf := p.made[len(p.made):len(p.made)+n], p.buf[len(p.buf):len(p.buf):len(p.buf)+size]
 	p.made, p.buf = p.made[:len(p.made)+n], p.buf[:len(p.buf)+size]
 	return made, buf
 }
 
-// reuseString returns text as a string. It reuses last if they are equal, which is common for consecutive records.
+// reuseString converts text to a string, and avoids the allocation if text equals last. Consecutive records often have
+// the same stream name and event type.
 func reuseString(last string, text []byte) (string, string) {
 	if last != string(text) {
 		last = strings.Clone(string(text))

@@ -7,10 +7,10 @@ import (
 	"runtime/debug"
 )
 
-// ErrDamaged says that the file does not have the content that was written.
+// ErrDamaged means that the file no longer has the content that was written to it.
 var ErrDamaged = errors.New("the file is damaged")
 
-// damageError says which file is damaged, and what to do.
+// damageError adds the path of a damaged file to an error, and tells the user how to recover.
 type damageError struct {
 	path string
 	err  error
@@ -22,10 +22,11 @@ func (e *damageError) Error() string {
 		e.path, e.err, filepath.Dir(e.path))
 }
 
-// Unwrap returns the damage.
+// Unwrap returns the error that describes the damage.
 func (e *damageError) Unwrap() error { return e.err }
 
-// withAdvice adds the path and the advice to an error about damage. Other errors stay as they are.
+// withAdvice adds the file's path and recovery instructions to an ErrDamaged error that lacks them. It returns any
+// other error unchanged.
 func withAdvice(path string, err error) error {
 	if !errors.Is(err, ErrDamaged) || errors.As(err, new(*damageError)) {
 		return err
@@ -33,7 +34,8 @@ func withAdvice(path string, err error) error {
 	return &damageError{path, err}
 }
 
-// catchPanics calls do and converts panics and memory faults to errors. They occur if the file is damaged.
+// catchPanics calls do, and returns ErrDamaged if do panics or causes a memory fault. Reading a damaged file through
+// bbolt can cause either.
 func catchPanics(do func() error) (err error) {
 	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
 	defer func() {

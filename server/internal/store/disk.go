@@ -11,10 +11,10 @@ import (
 
 // Disk is a store in a file.
 //
-// Staged records are in memory. Commit writes them in one transaction, which ends when they are on disk. Readers use
-// read transactions and ignore records after the position that they read at. Each transaction reads one page of records
-// and ends before yield is called. So readers do not block the writer or the reuse of free pages, and yield may read
-// too without a deadlock.
+// Staged records are kept in memory. Commit writes them in one bbolt transaction, and returns when they are on disk.
+// Readers use read transactions and ignore records after the position that they read at. Each transaction reads one
+// page of records and ends before yield is called. So readers block neither the writer nor the reuse of free pages, and
+// yield can start another read without a deadlock.
 //
 // The file has four buckets. See block.go for blocks.
 //
@@ -23,16 +23,17 @@ import (
 //	streams  which block has which events, by the id of the stream and the number of the first event
 //	names    the ids of streams, by name
 //
-// The memory of a Disk does not grow with the log. A start reads only the state and the end of the log.
+// The memory use of a Disk does not grow with the log. Opening it normally reads only the state and the end of the log.
 type Disk struct {
 	path   string // absolute
 	isNew  bool
-	commit func(*bbolt.Tx) error       // replaced by tests, to wait or to fail
-	rename func(from, to string) error // the same
-	// renamesOpen says that the system can rename open files.
+	commit func(*bbolt.Tx) error       // commits a transaction; tests replace it to block or fail
+	rename func(from, to string) error // renames a file; tests replace it to block or fail
+	// renamesOpen is true if the operating system can rename a file that is open.
 	renamesOpen bool
 
-	// Compact replaces db and file under this lock. The writer reads them without it.
+	// replacing guards db and file, which Compact swaps for new ones. The writer may read both without the lock,
+	// because Compact also runs in the writer.
 	replacing sync.RWMutex
 	db        *guardedDB
 	file      *diskFile
@@ -41,18 +42,18 @@ type Disk struct {
 	scavenged atomic.Int64
 	heads     heads
 
-	// Only the writer uses these.
+	// Only the writer uses the following fields.
 	staged  Tip
-	last    Position // of the last staged record
+	last    Position // the position of the last staged record
 	order   []stagedRecord
 	streams map[headName]*stagedStream // the streams with staged records
-	room    []Record                   // memory for the next records, allocated together
-	buf     []byte                     // memory for blocks
+	room    []Record                   // preallocated memory for the next records
+	buf     []byte                     // reused by each commit to encode its blocks
 	free    freeList
 	ahead   ahead
-	// salvages allows missing event numbers in streams.
+	// salvages allows gaps in the event numbers of a stream. Salvage sets it, because it skips unreadable events.
 	salvages bool
-	fatal    error // why nothing can be written any more, nil if it can
+	fatal    error // once set, every write fails with this error
 }
 
 type stagedRecord struct {
@@ -60,12 +61,12 @@ type stagedRecord struct {
 	stream *stagedStream // nil if the record is not an event
 }
 
-// stagedStream is a stream with staged records.
+// stagedStream holds the uncommitted events of one stream, and the stream's state including those events.
 type stagedStream struct {
 	head    head
 	records []*Record
-	entry   entry // of the current block
-	open    bool  // entry has events
+	entry   entry // the stream's index entry for the block that is being written
+	open    bool  // entry has been started, but is not written to the index yet
 }
 
 // Tip implements Store.
@@ -101,6 +102,7 @@ func (d *Disk) Stage(end int64, records ...Record) error {
 	if d.ahead.from > 0 && end > d.ahead.from {
 		return fmt.Errorf("%w: position %d is occupied by an unfinished append", ErrOrder, end)
 	}
+
 	for i := range records {
 		if err := d.stage(&records[i]); err != nil {
 			return err
@@ -110,10 +112,12 @@ func (d *Disk) Stage(end int64, records ...Record) error {
 	return nil
 }
 
+// stage checks that r is in order, and keeps a copy of it in memory until the next commit.
 func (d *Disk) stage(r *Record) error {
 	if !d.last.Before(r.Position()) || r.Prepare > r.Commit {
 		return fmt.Errorf("%w: position %v after %v", ErrOrder, r.Position(), d.last)
 	}
+
 	var s *stagedStream
 	if r.Kind == Event {
 		var err error
@@ -126,12 +130,14 @@ func (d *Disk) stage(r *Record) error {
 		}
 		s.head.addEvent(r)
 	}
+
 	if len(d.room) == 0 {
 		d.room = make([]Record, blockSize)
 	}
 	stored := &d.room[0]
 	d.room = d.room[1:]
 	*stored = *r
+
 	if s != nil {
 		s.records = append(s.records, stored)
 	}
@@ -143,12 +149,13 @@ func (d *Disk) stage(r *Record) error {
 	return nil
 }
 
-// stagedStream returns the staged records of a stream, to add to them.
+// stagedStream returns the uncommitted state of a stream. On first use, it starts from the stream's committed head.
 func (d *Disk) stagedStream(stream string) (*stagedStream, error) {
 	name := nameOf(stream)
 	if s := d.streams[name]; s != nil {
 		return s, nil
 	}
+
 	h, err := d.headOf(name, d.Tip().Commit)
 	if err != nil {
 		return nil, err
@@ -166,9 +173,11 @@ func (d *Disk) Commit() error {
 	if len(d.order) == 0 && d.staged == d.Tip() {
 		return nil
 	}
+
 	if err := d.update(d.write); err != nil {
 		return err
 	}
+
 	d.heads.committed(d.streams)
 	tip := d.staged
 	d.tip.Store(&tip)
@@ -184,7 +193,7 @@ func (d *Disk) Rollback() error {
 	return d.fatal
 }
 
-// clearStaged drops everything that is staged.
+// clearStaged discards the staged records, and frees the encoding buffer if it has grown too large.
 func (d *Disk) clearStaged() {
 	clear(d.order)
 	d.order = d.order[:0]
@@ -194,10 +203,10 @@ func (d *Disk) clearStaged() {
 	}
 }
 
-// maxKept bounds the memory that is kept from one commit for the next.
+// maxKept is the size of the largest buffer that is kept for reuse. Larger buffers are left to the garbage collector.
 const maxKept = 1 << 20
 
-// write writes everything that is staged.
+// write stores the staged records and the new end of the log in tx.
 func (d *Disk) write(tx *bbolt.Tx) error {
 	w := newBlockWriter(tx, d.buf)
 	for _, r := range d.order {
@@ -208,21 +217,24 @@ func (d *Disk) write(tx *bbolt.Tx) error {
 	if err := w.flush(); err != nil {
 		return err
 	}
+
 	d.buf = w.buf
 	return putTip(tx, d.staged)
 }
 
-// update runs change in one transaction. If the commit fails, nobody knows whether the change was stored, and nothing
-// can be written any more.
+// update runs change in a write transaction and commits it. If a failure leaves it unknown whether the change was
+// stored, all further writes fail.
 func (d *Disk) update(change func(*bbolt.Tx) error) error {
 	if d.fatal != nil {
 		return d.fatal
 	}
+
 	id := 0
 	err := catchPanics(func() error {
 		if err := d.file.confirm(d.db); err != nil {
 			return err
 		}
+
 		tx, err := d.db.begin(true)
 		if err != nil {
 			return err
@@ -232,25 +244,31 @@ func (d *Disk) update(change func(*bbolt.Tx) error) error {
 			_ = tx.Rollback()
 			return err
 		}
+
 		d.db.AllocSize = growth(tx.Size())
 		d.db.NoFreelistSync = d.free.skip()
 		return d.db.commit(tx, d.commit)
 	})
 	if err == nil {
 		d.free.committed(d)
-		d.fatal = d.file.missing() // checked after the commit, so that no event is confirmed that was written to a removed file
+		// Check for a removed file after the commit. Otherwise, we could acknowledge events that are already lost.
+		d.fatal = d.file.missing()
 		return d.fatal
 	}
+
+	// A commit can fail and still take effect. To detect that, read the ID of the file's latest transaction.
 	reached := 0
 	readErr := d.read(func(tx *bbolt.Tx) error {
 		reached = tx.ID()
 		return nil
 	})
+
 	if errors.Is(err, ErrDamaged) {
 		err = d.explained(err)
 	} else {
 		err = fmt.Errorf("write %s: %w", d.path, err)
 	}
+
 	if readErr != nil || (id > 0 && reached >= id) {
 		d.fatal = fmt.Errorf("%w: the last write may or may not be stored, and nothing can be written until the database is reopened", err)
 		return d.fatal

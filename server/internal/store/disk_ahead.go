@@ -19,23 +19,24 @@ type AheadWriter interface {
 	// FinishAhead makes the events visible. end is the position after the last of them. No records may be staged. After
 	// an error, call DropAhead and Rollback.
 	FinishAhead(end int64) error
-	// DropAhead removes the events. If the store cannot do so now, it does it later.
+	// DropAhead removes the events. If that fails, the store retries later.
 	DropAhead()
 }
 
-// aheadGap is how far after the end of the log the events of an AheadWriter begin. Other records get the positions in
-// between. When these are used up, Stage returns ErrOrder.
+// aheadGap is how many log positions are left free in front of a large append that is written in several commits. Other
+// writes use these positions in the meantime. If they run out, Stage returns ErrOrder.
 const aheadGap = 64 << 30
 
-// keyAhead has the position from which on the file has events that are not visible yet, and the name of their stream.
+// keyAhead is the key that marks an unfinished large append in the file. Its value is the position of the append's
+// first event, followed by the stream name.
 var keyAhead = []byte("ahead")
 
-// ahead has events that are written and not visible yet. Their blocks are in the file like all others. Readers ignore
-// them, because they are after the end of the log.
+// ahead tracks a large append whose events are in the file but not visible yet. The events are stored in ordinary
+// blocks. Readers ignore them because their positions lie beyond the end of the log.
 type ahead struct {
-	from   int64 // 0 if there are none
+	from   int64 // the position of the append's first event, or 0 if there is no unfinished append
 	name   headName
-	stream *stagedStream // nil if the events are to be removed
+	stream *stagedStream // nil if the append was abandoned and its events must be removed
 	last   Position
 }
 
@@ -50,6 +51,7 @@ func (d *Disk) WriteAhead(records []Record) error {
 			return err
 		}
 	}
+
 	if a.from == 0 {
 		name := nameOf(records[0].Stream)
 		h, err := d.headOf(name, d.Tip().Commit)
@@ -58,11 +60,13 @@ func (d *Disk) WriteAhead(records []Record) error {
 		}
 		*a = ahead{from: records[0].Commit, name: name, stream: &stagedStream{head: h}}
 	}
+
 	return d.update(func(tx *bbolt.Tx) error {
 		value := binary.BigEndian.AppendUint64(nil, uint64(a.from))
 		if err := tx.Bucket(bucketState).Put(keyAhead, append(value, a.name.String()...)); err != nil {
 			return err
 		}
+
 		w := newBlockWriter(tx, d.buf)
 		for i := range records {
 			r := &records[i]
@@ -75,6 +79,7 @@ func (d *Disk) WriteAhead(records []Record) error {
 			a.stream.head.addEvent(r)
 			a.last = r.Position()
 		}
+
 		err := w.flush()
 		d.buf = w.buf
 		return err
@@ -87,6 +92,7 @@ func (d *Disk) FinishAhead(end int64) error {
 	if a.stream == nil || len(d.order) > 0 {
 		return errors.New("there are no events to make visible, or others are staged")
 	}
+
 	tip := Tip{Commit: a.last.Commit, End: end}
 	err := d.update(func(tx *bbolt.Tx) error {
 		if err := tx.Bucket(bucketState).Delete(keyAhead); err != nil {
@@ -97,6 +103,7 @@ func (d *Disk) FinishAhead(end int64) error {
 	if err != nil {
 		return err
 	}
+
 	d.heads.committed(map[headName]*stagedStream{a.name: a.stream})
 	d.tip.Store(&tip)
 	d.staged, d.last = tip, Position{end - 1, end - 1}
@@ -111,11 +118,12 @@ func (d *Disk) DropAhead() {
 	_ = d.removeAhead()
 }
 
-// removeAhead removes the events that were written ahead.
+// removeAhead deletes the events of an unfinished large append from the file, in as many transactions as it takes.
 func (d *Disk) removeAhead() error {
 	if d.ahead.from == 0 {
 		return nil
 	}
+
 	for more := true; more; {
 		err := d.update(func(tx *bbolt.Tx) (err error) {
 			more, err = d.ahead.remove(tx)
@@ -125,17 +133,18 @@ func (d *Disk) removeAhead() error {
 			return err
 		}
 	}
+
 	d.heads.clear()
 	d.ahead = ahead{}
 	return nil
 }
 
-// remove removes some of the events from the file, and reports whether it must be called again. The last call removes
-// the entries of the stream and keyAhead. A cursor misses keys while others are deleted, so the keys are collected
-// first.
+// remove deletes one batch of the unfinished append's blocks, and reports whether it must be called again.
 func (a *ahead) remove(tx *bbolt.Tx) (more bool, err error) {
 	const blocks = 4096
 	log, streams := tx.Bucket(bucketLog), tx.Bucket(bucketStreams)
+
+	// Collect the keys before deleting them, because a bbolt cursor skips keys if others are deleted under it.
 	var keys [][]byte
 	c := log.Cursor()
 	for k, _ := c.Seek(positionKey(Position{Commit: a.from})); k != nil && len(keys) < blocks; k, _ = c.Next() {
@@ -144,6 +153,8 @@ func (a *ahead) remove(tx *bbolt.Tx) (more bool, err error) {
 	if len(keys) > 0 {
 		return true, deleteAll(log, keys)
 	}
+
+	// All blocks are gone. Finish by deleting their index entries and the marker of the unfinished append.
 	id, err := streamID(tx, a.name.String())
 	if err != nil {
 		return false, err
@@ -159,6 +170,7 @@ func (a *ahead) remove(tx *bbolt.Tx) (more bool, err error) {
 		}
 		keys = append(keys, k)
 	}
+
 	if err := deleteAll(streams, keys); err != nil {
 		return false, err
 	}
@@ -174,7 +186,8 @@ func deleteAll(from *bbolt.Bucket, keys [][]byte) error {
 	return nil
 }
 
-// aheadIn returns the events that were written ahead and not finished, as a crash or a backup can leave them.
+// aheadIn returns the unfinished large append that is recorded in the file, if any. A file has one if the server
+// crashed, or the file was backed up, in the middle of the append.
 func aheadIn(state *bbolt.Bucket) (a ahead, err error) {
 	v := state.Get(keyAhead)
 	if v == nil {

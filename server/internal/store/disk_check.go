@@ -8,16 +8,18 @@ import (
 	"go.etcd.io/bbolt"
 )
 
-// checkBeforeOpen refuses a damaged or foreign file while it is open only for reading.
+// checkBeforeOpen opens a file read-only, and returns an error if it is damaged or is not one of our databases.
 //
-// Opening it for writing would do harm on Windows. There bbolt first pads the file with zeros, which changes a file that is not
-// ours and hides that one was cut off. And if bbolt then panics, the file stays mapped, so that no backup can replace it.
+// Opening such a file for writing would do harm on Windows, where bbolt first pads it with zeros. That would modify a
+// file that is not ours, or hide a truncation. If bbolt then panicked, the file would stay mapped, and could not be
+// replaced with a backup.
 func checkBeforeOpen(path string) error {
 	db, file, err := lockAndMap(path, bbolt.Options{ReadOnly: true})
 	if err != nil {
 		return err
 	}
 	defer func() { _ = db.Close() }()
+
 	err = catchPanics(func() error {
 		err := checkPages(file)
 		if err != nil {
@@ -34,18 +36,21 @@ func checkBeforeOpen(path string) error {
 	return nil
 }
 
-// checkPages checks that the file is complete, and that bbolt can find its free pages. If the file has no list of them, bbolt
-// reads all pages in a goroutine of its own, where a damaged one would end the process.
+// checkPages checks that the file is not truncated, and that bbolt can determine which of its pages are free.
 func checkPages(file *os.File) error {
 	info, err := file.Stat()
 	if err != nil {
 		return err
 	}
+
 	p := readPages(file, info.Size())
 	needed := int64(p.end) * p.pageSize
 	if p.size < needed {
 		return fmt.Errorf("%w: it has %d bytes and should have %d", ErrDamaged, p.size, needed)
 	}
+
+	// Without a stored free list, bbolt scans all pages in its own goroutine, where a damaged page would crash the
+	// process. So check every page first.
 	if p.freeList == noFreeList {
 		return p.check()
 	}
@@ -53,7 +58,7 @@ func checkPages(file *os.File) error {
 	return err
 }
 
-// checkFormat refuses unknown formats.
+// checkFormat returns an error unless the file has the format version and exactly the buckets that we expect.
 func checkFormat(tx *bbolt.Tx) error {
 	state := tx.Bucket(bucketState)
 	if state == nil || state.Get(keyFormat) == nil {
@@ -62,6 +67,7 @@ func checkFormat(tx *bbolt.Tx) error {
 	if format := string(state.Get(keyFormat)); format != diskFormat {
 		return fmt.Errorf("its format is %q, and this version of the server reads %q", format, diskFormat)
 	}
+
 	known := 0
 	err := tx.ForEach(func(name []byte, _ *bbolt.Bucket) error {
 		for _, one := range allBuckets {
@@ -78,11 +84,11 @@ func checkFormat(tx *bbolt.Tx) error {
 	return err
 }
 
-// checkEnd checks the last block, which has the last events that clients were told about. From the position ahead on,
-// there are events that nobody was told about.
+// checkEnd verifies the log's last block, which holds the events that were most recently acknowledged to clients.
 func checkEnd(tx *bbolt.Tx, tip Tip, ahead int64) error {
 	c := tx.Bucket(bucketLog).Cursor()
 	k, v := c.Last()
+	// Skip the blocks of an unfinished large append, because its events were never acknowledged.
 	if ahead > 0 {
 		k, v = lastUpTo(c, positionKey(Position{Commit: ahead}))
 		if k != nil && parsePosition(k).Commit >= ahead {
@@ -92,6 +98,7 @@ func checkEnd(tx *bbolt.Tx, tip Tip, ahead int64) error {
 	if k == nil {
 		return nil
 	}
+
 	records, err := openBlock(k, v)
 	for len(records) > 0 && err == nil {
 		var s stored

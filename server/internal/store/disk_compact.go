@@ -11,14 +11,15 @@ import (
 	"go.etcd.io/bbolt"
 )
 
-// bbolt neither overwrites the pages that it frees nor shortens its file. So Compact copies what is left to a new file,
-// and gives that the name of the old one. The writer does this itself, so both files have the same records, and a kill
-// at any moment leaves a complete one under the name. The new file is locked before it gets the name.
+// bbolt neither erases the pages that it frees nor shrinks its file. So Compact copies the remaining data to a new
+// file, locks that file, and renames it over the old one. Compact runs in the writer, so no commit can happen during
+// the copy. A crash at any moment therefore leaves a complete database under the original name.
 
 const (
-	// compactSuffix ends the name of the new file until it is complete.
+	// compactSuffix is added to the database's file name to name the temporary copy that Compact writes.
 	compactSuffix = ".scavenging"
-	// compactBytes bounds the memory for one transaction of the copy. An entry needs entryOverhead beside its bytes.
+	// compactBytes limits the memory that one transaction of the copy uses. Each entry counts as its key and value plus
+	// entryOverhead bytes.
 	compactBytes, entryOverhead = 4 << 20, 128
 )
 
@@ -38,8 +39,8 @@ func (d *Disk) Compact(stop <-chan struct{}) error {
 	return nil
 }
 
-// compactPaths returns the paths of the file and of the new one. It follows links, because the old file would stay if a
-// link were replaced.
+// compactPaths returns the path of the database file, and the path for its temporary copy. It resolves symbolic links.
+// Otherwise, the rename would replace only the link and leave the old file on disk.
 func (d *Disk) compactPaths() (path, next string, err error) {
 	path, err = filepath.EvalSymlinks(d.path)
 	return path, path + compactSuffix, err
@@ -53,6 +54,7 @@ func (d *Disk) compact(stop <-chan struct{}) error {
 	if err != nil {
 		return err
 	}
+
 	if err := os.Remove(next); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
@@ -61,6 +63,7 @@ func (d *Disk) compact(stop <-chan struct{}) error {
 	if err != nil {
 		return err
 	}
+
 	err = d.file.copyRights(file)
 	if err == nil {
 		err = d.read(func(tx *bbolt.Tx) error { return copyBuckets(db, tx, stop) })
@@ -68,45 +71,50 @@ func (d *Disk) compact(stop <-chan struct{}) error {
 	if err != nil {
 		return errors.Join(err, db.Close())
 	}
+
 	old := d.db
 	if err := d.replace(db, file, next, path); err != nil {
 		return errors.Join(err, db.Close())
 	}
 	defer old.release()
+
 	if err := syncFolder(filepath.Dir(path)); err != nil {
-		// After a power failure the name may lead to the old file, which would not have later events.
+		// Stop accepting writes. A power failure could undo the rename and lose the events written to the new file.
 		d.fatal = fmt.Errorf("%w: nothing can be written until the database is reopened", err)
 	}
 	return d.fatal
 }
 
-// copyRights gives another file the mode of this one, and its owner if the process may.
+// copyRights copies f's mode to another file. It also copies the owner, if the process is allowed to.
 func (f *diskFile) copyRights(to *diskFile) error {
 	info, err := f.Stat()
 	if err != nil {
 		return err
 	}
+
 	copyOwner(to.File, info)
-	if info.Mode() == to.info.Mode() { // not all file systems have modes
+	if info.Mode() == to.info.Mode() { // avoid a needless Chmod, which some file systems do not support
 		return nil
 	}
 	return to.Chmod(info.Mode())
 }
 
-// copyBuckets copies everything, also events that are written ahead. bbolt.Compact cannot be stopped, and would read
-// without the guard against panics.
+// copyBuckets copies all data to another database, including the events of an unfinished large append. We do not use
+// bbolt.Compact, because it cannot be canceled and would bypass our handling of panics.
 func copyBuckets(to *guardedDB, from *bbolt.Tx, stop <-chan struct{}) error {
 	for _, name := range allBuckets {
 		source := from.Bucket(name)
 		c := source.Cursor()
 		k, v := c.First()
 		var last []byte
+
 		step := func(tx *bbolt.Tx) error {
 			b, err := tx.CreateBucketIfNotExists(name)
 			if err != nil {
 				return err
 			}
 			b.FillPercent = 1
+
 			for size := 0; k != nil && size < compactBytes; k, v = c.Next() {
 				if bytes.Compare(last, k) >= 0 || v == nil {
 					return fmt.Errorf("%w: the entries of %q are out of order", ErrDamaged, name)
@@ -118,6 +126,7 @@ func copyBuckets(to *guardedDB, from *bbolt.Tx, stop <-chan struct{}) error {
 			}
 			return b.SetSequence(source.Sequence())
 		}
+
 		for more := true; more; more = k != nil {
 			select {
 			case <-stop:
@@ -132,16 +141,18 @@ func copyBuckets(to *guardedDB, from *bbolt.Tx, stop <-chan struct{}) error {
 	return nil
 }
 
-// replace gives the new file the name of the old one, and makes the Disk use it. Readers wait meanwhile.
+// replace renames the compacted file over the old one, and switches the Disk to it. Readers are blocked meanwhile.
 func (d *Disk) replace(db *guardedDB, file *diskFile, from, to string) error {
 	d.replacing.Lock()
 	defer d.replacing.Unlock()
-	if err := d.file.missing(); err != nil { // a file that somebody has put there must not be overwritten
+
+	if err := d.file.missing(); err != nil { // do not overwrite a file that someone else has put at this path
 		return err
 	}
 	if !d.renamesOpen {
 		return d.replaceClosed(db, from, to)
 	}
+
 	if err := d.rename(from, to); err != nil {
 		return err
 	}
@@ -150,16 +161,19 @@ func (d *Disk) replace(db *guardedDB, file *diskFile, from, to string) error {
 	return nil
 }
 
-// replaceClosed is replace for Windows. It closes both files, and then opens the one that has the name. If another
-// server takes the file in between, this one can do nothing more.
+// replaceClosed swaps in the compacted file on Windows, which cannot rename open files. It closes both files, renames,
+// and reopens the database. If another server locks the file in between, this Disk becomes unusable.
 func (d *Disk) replaceClosed(next *guardedDB, from, to string) error {
 	if d.db.sharers.Load() > 0 {
 		return errBackup
 	}
+
 	renameErr := errors.Join(next.Close(), d.db.Close())
 	if renameErr == nil {
 		renameErr = d.rename(from, to)
 	}
+
+	// Reopen the database even if the rename has failed, so that the old file remains in use.
 	info, err := os.Stat(d.path)
 	if err == nil {
 		var db *guardedDB

@@ -11,13 +11,13 @@ import (
 	"sync/atomic"
 )
 
-// diskFile is the open file of a Disk. bbolt has opened and locked it.
+// diskFile is the database file of a Disk, which bbolt has opened and locked.
 type diskFile struct {
 	*os.File
-	path      string // absolute, so that it stays valid when the process changes its directory
+	path      string // absolute, so that it stays valid if the working directory changes
 	info      fs.FileInfo
-	size      atomic.Int64 // at least; bbolt never shortens the file
-	confirmed bool         // for the writer only
+	size      atomic.Int64 // the largest size seen so far; bbolt never shrinks the file, so less means truncation
+	confirmed bool         // the newest meta page is known to be on disk; only the writer uses this field
 }
 
 func newDiskFile(f *os.File) (*diskFile, error) {
@@ -29,15 +29,16 @@ func newDiskFile(f *os.File) (*diskFile, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	opened := &diskFile{File: f, path: path, info: info}
 	opened.size.Store(info.Size())
 	return opened, nil
 }
 
-// ErrRemoved says that the file of the log was removed or replaced while the server had it open.
+// ErrRemoved means that the database file was removed or replaced while the server had it open.
 var ErrRemoved = errors.New("the file was removed or replaced while the server had it open")
 
-// shortenedError says that the end of the file was cut off, or all of it. It is both ErrRemoved and ErrDamaged.
+// shortenedError reports that the file was truncated while it was open. It matches both ErrRemoved and ErrDamaged.
 type shortenedError struct{ from, to int64 }
 
 // Error implements error.
@@ -48,10 +49,10 @@ func (e shortenedError) Error() string {
 // Is is called by errors.Is.
 func (e shortenedError) Is(target error) bool { return target == ErrRemoved || target == ErrDamaged }
 
-// missing returns an error that wraps ErrRemoved if the path does not lead to the open file any more, or if the file
-// was shortened. What is written to such a file is lost.
+// missing returns an error that wraps ErrRemoved if the open file has been removed, replaced or truncated. Anything
+// written to such a file would be lost.
 func (f *diskFile) missing() error {
-	size := f.size.Load() // loaded first, because the writer may make the file larger meanwhile
+	size := f.size.Load() // load before Stat, or a file that grows in between could look truncated
 	info, err := os.Stat(f.path)
 	switch {
 	case errors.Is(err, fs.ErrNotExist), err == nil && !os.SameFile(info, f.info):
@@ -61,18 +62,22 @@ func (f *diskFile) missing() error {
 	case info.Size() < size:
 		return withAdvice(f.path, shortenedError{size, info.Size()})
 	}
-	f.size.CompareAndSwap(size, info.Size()) // if it was changed meanwhile, the next call does this
+
+	f.size.CompareAndSwap(size, info.Size()) // if a concurrent call wins the race, the next call updates the size
 	return nil
 }
 
-// confirm makes sure that the last commit is on disk before the first new one. If the last server could not sync its
-// last commit, the system may show the new meta page to this process although it was never written to the disk, and
-// nobody writes it again. The next commit would then overwrite pages that the old meta page on the disk still needs. So
-// this function writes the newest meta page again.
+// confirm rewrites and syncs bbolt's newest meta page, so that the last commit is durable before this process commits
+// for the first time.
+//
+// If the previous server failed to sync its last commit, the new meta page may exist only in the operating system's
+// cache, which will not retry the write. Our next commit would then overwrite pages that the older meta page on disk
+// still refers to.
 func (f *diskFile) confirm(db *guardedDB) error {
 	if f.confirmed {
 		return nil
 	}
+
 	at, err := newestMeta(db)
 	if err != nil {
 		return err
@@ -81,6 +86,7 @@ func (f *diskFile) confirm(db *guardedDB) error {
 	if _, err := f.ReadAt(page, at); err != nil {
 		return err
 	}
+
 	if _, err := f.WriteAt(page, at); err != nil {
 		return err
 	}
@@ -91,7 +97,7 @@ func (f *diskFile) confirm(db *guardedDB) error {
 	return nil
 }
 
-// newestMeta returns where bbolt has written the meta page of the last commit.
+// newestMeta returns the file offset of the last commit's meta page. bbolt alternates between pages 0 and 1.
 func newestMeta(db *guardedDB) (int64, error) {
 	tx, err := db.begin(false)
 	if err != nil {
@@ -101,12 +107,12 @@ func newestMeta(db *guardedDB) (int64, error) {
 	return int64(tx.ID()%2) * db.pageSize, nil
 }
 
-// mapRoom is how much a file can grow before bbolt has to map it again. For that, bbolt waits for all readers, and a
-// backup reads for a long time. The room costs addresses and no memory.
+// mapRoom is how much address space is mapped beyond the end of the file, so that bbolt rarely has to remap it.
+// Remapping waits for all readers, and a backup can read for a long time. The extra space uses no memory.
 const mapRoom = 64 << 30
 
-// mapSize returns how much of the address space a file gets, 0 for the default of bbolt. On Windows, the file would get
-// this size too.
+// mapSize returns how many bytes of address space to map for a file, or 0 to use bbolt's default. Windows gets the
+// default, because bbolt would grow the file to the mapped size there.
 func mapSize(fileSize int64) int {
 	if runtime.GOOS == "windows" || strconv.IntSize < 64 {
 		return 0
@@ -114,8 +120,8 @@ func mapSize(fileSize int64) int {
 	return int(fileSize + mapRoom)
 }
 
-// growth returns by how many bytes a file of this size grows when it is full. It is a small part, so that a
-// file stays small after Compact.
+// growth returns how many bytes to add to a full file of the given size. The step is only a fraction of the size, so
+// that a compacted file stays small.
 func growth(size int64) int {
 	const least, most = 32 << 10, 16 << 20
 	return int(min(max(size/8, least), most))

@@ -7,6 +7,6 @@ import (
 	"syscall"
 )
 
-// unlockFile releases the lock that bbolt has taken with flock. Closing the file does not release it while the file is
-// mapped.
+// unlockFile releases bbolt's flock on f. Closing the file is not enough, because the lock stays as long as the file is
+// memory-mapped.
 func unlockFile(f *os.File) error { return syscall.Flock(int(f.Fd()), syscall.LOCK_UN) }

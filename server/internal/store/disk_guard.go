@@ -9,33 +9,35 @@ import (
 	"go.etcd.io/bbolt"
 )
 
-// guardedDB is a database of bbolt in which no caller waits for a lock that a panic has left behind.
+// guardedDB wraps a bbolt database so that a panic inside bbolt cannot block other callers forever.
 //
-// If the file was emptied or overwritten, Begin of bbolt panics and keeps locks that Begin, Rollback, Commit and Close
-// need. So only one Begin runs at a time, under gate, and a panic marks the database as broken. Calls under gate check
-// the mark first and leave a broken database alone. A call that cannot wait for gate runs in a goroutine of its own.
-// If the database breaks meanwhile, that goroutine may never end, but nobody waits for it.
+// If the file was emptied or overwritten, bbolt's Begin panics while holding locks that Begin, Rollback, Commit and
+// Close need. So Begin runs under the mutex gate, and a panic marks the database as broken. Other calls take gate too,
+// and do not enter a broken database. A call that cannot wait for gate runs in its own goroutine. If the database
+// breaks meanwhile, that goroutine may hang, but no caller waits for it.
 type guardedDB struct {
 	*bbolt.DB
 	file     *os.File
-	pageSize int64 // kept here, because Info of bbolt touches the mapping
-	// begin closes broken after it has set cause. Nothing is sent.
+	pageSize int64 // cached, because bbolt's Info reads the memory map, which can fault
+	// broken is closed when bbolt panics in begin, after cause has been set. Nothing is sent on it.
 	broken chan struct{}
-	// sharers is how many backups use the database beside its Disk. See release.
+	// sharers counts the backups that are reading the database. They keep it open even after Compact has replaced it.
 	sharers atomic.Int32
 
 	gate  sync.Mutex
-	cause error // why the database is broken, nil if it is not
+	cause error // the error that broke the database, or nil if it is usable
 }
 
-// begin starts a transaction. End it with endRead or commit. A writable one may also be rolled back directly, because
-// that needs no lock.
+// begin starts a transaction, which the caller must end with endRead or commit. A write transaction may also be rolled
+// back directly, because that needs none of the locks that a panic leaves held.
 func (db *guardedDB) begin(writable bool) (tx *bbolt.Tx, err error) {
 	db.gate.Lock()
 	defer db.gate.Unlock()
+
 	if db.cause != nil {
 		return nil, db.cause
 	}
+
 	err = catchPanics(func() (err error) {
 		tx, err = db.Begin(writable)
 		return err
@@ -47,31 +49,33 @@ func (db *guardedDB) begin(writable bool) (tx *bbolt.Tx, err error) {
 	return tx, err
 }
 
-// endRead ends a read transaction. It must not wait for gate: a Begin under gate may wait for a commit that maps the
-// file again, and that commit waits for this transaction.
+// endRead ends a read transaction without waiting for the gate mutex. Waiting could deadlock: a Begin that holds the
+// mutex may wait for a commit that remaps the file, and that commit waits for this transaction.
 func (db *guardedDB) endRead(tx *bbolt.Tx) {
 	if !db.gate.TryLock() {
 		go func() { _ = tx.Rollback() }()
 		return
 	}
 	defer db.gate.Unlock()
+
 	if db.cause == nil {
 		_ = tx.Rollback()
 	}
 }
 
-// commit ends a writable transaction with do. It does not take gate, because readers would then wait for the disk. The
-// caller must not use tx any more.
+// commit calls do to commit a write transaction, and returns early if the database breaks meanwhile. The caller must
+// not use tx afterward. commit does not lock gate, because readers would then have to wait for the disk.
 func (db *guardedDB) commit(tx *bbolt.Tx, do func(*bbolt.Tx) error) error {
 	var err error
 	done := make(chan struct{}) // closed when err is set
 	go func() {
 		defer close(done)
 		err = catchPanics(func() error {
-			defer func() { _ = tx.Rollback() }() // it does nothing after Commit
+			defer func() { _ = tx.Rollback() }() // Rollback does nothing if the commit has succeeded
 			return do(tx)
 		})
 	}()
+
 	select {
 	case <-done:
 		return err
@@ -80,16 +84,15 @@ func (db *guardedDB) commit(tx *bbolt.Tx, do func(*bbolt.Tx) error) error {
 	}
 }
 
-// release ends the use of the database by its Disk or by a backup. The last of them closes it. That happens only to a
-// file that Compact has replaced, so an error does not matter.
+// release drops the Disk's or a backup's reference to the database, and closes it if that was the last reference.
 func (db *guardedDB) release() {
 	if db.sharers.Add(-1) < 0 {
-		_ = db.Close()
+		_ = db.Close() // an error is harmless, because Compact has already replaced this file
 	}
 }
 
-// Close closes the database. Of a broken one it closes only the file, whose mapping stays until the process ends.
-// Closing the file keeps a commit that nobody waits for from writing to it later.
+// Close closes the database. If it is broken, Close closes only the file, so that an abandoned commit cannot write to
+// it later. The memory map then stays until the process exits.
 func (db *guardedDB) Close() error {
 	db.gate.Lock()
 	defer db.gate.Unlock()

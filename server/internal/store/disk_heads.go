@@ -9,17 +9,17 @@ import (
 	"go.etcd.io/bbolt"
 )
 
-// head is the state of a stream in the file.
+// head describes the end of a stream on disk: its last event, and whether it is hard-deleted.
 type head struct {
 	id         uint64 // 0 if the stream does not exist
 	last       int64
 	tombstoned bool
-	commit     int64 // of the last event, -1 if there is none
+	commit     int64 // the commit position of the last event or tombstone, or -1 if there is none
 }
 
 var noHead = head{last: -1, commit: -1}
 
-// addEvent adds an event to the head.
+// addEvent advances the head to r, which is the stream's next event or its tombstone.
 func (h *head) addEvent(r *Record) {
 	if h.commit = r.Commit; r.Number == DeletedNumber {
 		h.tombstoned = true
@@ -28,16 +28,16 @@ func (h *head) addEvent(r *Record) {
 	}
 }
 
-// heads caches the committed heads of streams, including those of unknown streams. It is emptied when there are too
-// many.
+// heads caches the committed head of each stream, even of streams that do not exist. When the cache is full, it is
+// emptied completely.
 type heads struct {
 	mu      sync.RWMutex
 	byName  map[headName]head
-	commits uint64 // the number of commits; a reader whose result is from before the last commit must not cache it
+	commits uint64 // counts commits and invalidations, so that a reader can detect that the head it read is stale
 }
 
-// headName is the name of a stream or, with meta, of the stream that a metastream belongs to. So no new string is
-// needed for a metastream.
+// headName identifies a stream or its metastream. The metastream is marked with a flag instead of a name prefix, so
+// that looking it up does not allocate a string.
 type headName struct {
 	name string
 	meta bool
@@ -67,7 +67,8 @@ func (h *heads) find(name headName) (found head, ok bool, commits uint64) {
 	return found, ok, h.commits
 }
 
-// found caches a head that was read from the file.
+// found caches a head that was read from the file. commits is the cache's counter from before that read. If the counter
+// has changed, the head may be stale and is not cached.
 func (h *heads) found(name headName, found head, commits uint64) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -76,17 +77,18 @@ func (h *heads) found(name headName, found head, commits uint64) {
 	}
 }
 
-// committed caches the heads that were written.
+// committed updates the cache with the new heads of the streams that a commit has written to.
 func (h *heads) committed(streams map[headName]*stagedStream) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
+
 	h.commits++
 	for name, s := range streams {
 		h.remember(name, s.head)
 	}
 }
 
-// clear empties the cache.
+// clear empties the cache, and keeps reads that are in progress from caching stale heads.
 func (h *heads) clear() {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -98,11 +100,12 @@ func (h *heads) remember(name headName, is head) {
 	if len(name.name) > maxHeadName {
 		return
 	}
+
 	if h.byName == nil || len(h.byName) >= maxHeads {
 		h.byName = make(map[headName]head)
 	}
 	if _, ok := h.byName[name]; !ok {
-		name.name = strings.Clone(name.name) // the name may refer to the memory of a frame
+		name.name = strings.Clone(name.name) // the name may share memory with a network frame
 	}
 	h.byName[name] = is
 }
@@ -117,7 +120,8 @@ func (d *Disk) Head(name string, at int64) (Head, error) {
 	return Head{Last: own.last, Tombstoned: own.tombstoned, Meta: meta.last}, err
 }
 
-// knownLast returns the number of the last event of a stream as of a position, or -1 if it is not in the cache.
+// knownLast returns a stream's last event number as of position at, using only the cache. It returns -1 if the stream
+// is not cached, is hard-deleted, or was written to after at.
 func (d *Disk) knownLast(stream string, at int64) int64 {
 	if h, ok, _ := d.heads.find(nameOf(stream)); ok && h.commit <= at && !h.tombstoned {
 		return h.last
@@ -125,6 +129,7 @@ func (d *Disk) knownLast(stream string, at int64) int64 {
 	return -1
 }
 
+// headAt returns the head of a stream as of position at. If at is Staged, the head includes uncommitted events.
 func (d *Disk) headAt(name headName, at int64) (head, error) {
 	if at == Staged {
 		if s := d.streams[name]; s != nil {
@@ -135,22 +140,25 @@ func (d *Disk) headAt(name headName, at int64) (head, error) {
 	return d.headOf(name, at)
 }
 
-// headOf returns the head of a stream as of a position.
+// headOf returns the committed head of a stream as of position at, from the cache if possible.
 func (d *Disk) headOf(name headName, at int64) (h head, err error) {
 	h, ok, commits := d.heads.find(name)
 	if ok && h.commit <= max(at, d.scavenged.Load()) {
 		return h, nil
 	}
+
 	latest := noHead
 	err = d.read(func(tx *bbolt.Tx) error {
 		if latest.id, err = streamID(tx, name.String()); err != nil || latest.id == 0 {
 			h = latest
 			return err
 		}
+
 		f := newFinder(tx, latest.id)
 		if err = f.last(&latest); err != nil {
 			return err
 		}
+
 		h = latest
 		if at = max(at, d.scavenged.Load()); h.commit > at {
 			return f.asOf(&h, at)
@@ -160,13 +168,14 @@ func (d *Disk) headOf(name headName, at int64) (h head, err error) {
 	if err != nil {
 		return head{}, err
 	}
+
 	if !ok {
 		d.heads.found(name, latest, commits)
 	}
 	return h, nil
 }
 
-// streamID returns the id of a stream, 0 if it does not exist.
+// streamID returns the numeric ID of the named stream, or 0 if the stream does not exist.
 func streamID(tx *bbolt.Tx, name string) (uint64, error) {
 	v := tx.Bucket(bucketNames).Get(nameKey(name))
 	if v == nil {
@@ -178,7 +187,7 @@ func streamID(tx *bbolt.Tx, name string) (uint64, error) {
 	return binary.BigEndian.Uint64(v), nil
 }
 
-// finder finds the entries of a stream.
+// finder is a cursor over the index entries of one stream. It also loads the blocks that the entries point to.
 type finder struct {
 	log    *bbolt.Bucket
 	c      *bbolt.Cursor
@@ -189,12 +198,13 @@ func newFinder(tx *bbolt.Tx, stream uint64) *finder {
 	return &finder{log: tx.Bucket(bucketLog), c: tx.Bucket(bucketStreams).Cursor(), stream: stream}
 }
 
-// at returns the last entry that begins with number or lower, and false if there is none.
+// at returns the stream's last index entry that starts at or before the event number. ok is false if there is none.
 func (f *finder) at(number int64) (e entry, ok bool, err error) {
 	k, v := lastUpTo(f.c, entryKey(f.stream, number))
 	return f.parse(k, v)
 }
 
+// parse decodes the index entry at the cursor. ok is false if the cursor has moved beyond the stream's entries.
 func (f *finder) parse(k, v []byte) (e entry, ok bool, err error) {
 	if k == nil {
 		return entry{}, false, nil
@@ -203,7 +213,7 @@ func (f *finder) parse(k, v []byte) (e entry, ok bool, err error) {
 	return e, err == nil && e.stream == f.stream, err
 }
 
-// last reads the current head.
+// last sets h to the stream's latest state, which it reads from the end of the stream's index.
 func (f *finder) last(h *head) error {
 	e, ok, err := f.at(DeletedNumber)
 	if ok && e.first == DeletedNumber {
@@ -216,10 +226,13 @@ func (f *finder) last(h *head) error {
 	return err
 }
 
-// asOf changes the head to what it was at a position. It uses a binary search, because there may be many later events.
+// asOf rewinds h to the stream's state at position at. It uses a binary search, because many events may have been
+// written since.
 func (f *finder) asOf(h *head, at int64) error {
 	h.tombstoned, h.commit = false, -1
-	before, behind := int64(-1), h.last+1 // the event before was written by then, the one at behind was not
+
+	// Invariant: the event numbered before was committed by position at, and the event numbered behind was not.
+	before, behind := int64(-1), h.last+1
 	for before+1 < behind {
 		number := before + (behind-before)/2
 		e, ok, err := f.at(number)
@@ -227,7 +240,7 @@ func (f *finder) asOf(h *head, at int64) error {
 		case err != nil:
 			return err
 		case !ok || e.last <= before:
-			before = number // the events were scavenged
+			before = number // the events between the lower bound and number were scavenged
 			continue
 		case e.commit <= at:
 			h.commit = e.commit
@@ -235,6 +248,8 @@ func (f *finder) asOf(h *head, at int64) error {
 			h.last = e.last
 			continue
 		}
+
+		// The entry's last event is too new, but its block may also hold events that are old enough.
 		last, commit, err := f.within(&e, at)
 		if err != nil {
 			return err
@@ -245,13 +260,15 @@ func (f *finder) asOf(h *head, at int64) error {
 		}
 		behind = e.first
 	}
+
 	if h.commit < 0 {
 		h.last = -1
 	}
 	return nil
 }
 
-// within returns the last event of a block that was written by then, -1 if there is none.
+// within searches e's block for the stream's last event that was committed by position at. It returns that event's
+// number and commit position, or -1 for both if there is none.
 func (f *finder) within(e *entry, at int64) (last, commit int64, err error) {
 	records, err := f.block(e.block)
 	last, commit = -1, -1

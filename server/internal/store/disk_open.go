@@ -17,7 +17,7 @@ import (
 	bolterrors "go.etcd.io/bbolt/errors"
 )
 
-// The buckets, and the keys of the bucket state.
+// These are the names of the bbolt buckets, and the keys in the "state" bucket.
 var (
 	bucketState   = []byte("state")
 	bucketLog     = []byte("log")
@@ -33,18 +33,19 @@ var (
 const (
 	// DiskFile is the name of the database file.
 	DiskFile = "eventstore.db"
-	// diskFormat identifies the format of the file. A new format gets another number.
+	// diskFormat is stored in each database file to identify its format. Raise the number when the format changes.
 	diskFormat = "goeventstore log 1"
 	// lockTime is how long OpenDisk waits for another process to close the file.
 	lockTime = time.Second
 )
 
-// SavedPrefix begins the name of a copy that a server has saved because its file was removed. A time follows.
+// SavedPrefix starts the name of the copy that a server saves when its database file is removed. A timestamp follows.
 const SavedPrefix = DiskFile + ".saved-"
 
-// OpenDisk opens the store in a directory. If there is none, it creates an empty one whose first record will be at
-// position start, unless the directory contains a saved copy, whose events would then appear to be lost. Only one
-// process can have the store open.
+// OpenDisk opens the store in a directory. Only one process can have it open.
+//
+// If the directory has no store, OpenDisk creates an empty one whose first record will be at position start. It fails
+// instead if the directory contains a saved copy, whose events would otherwise appear to be lost.
 func OpenDisk(folder string, start int64) (*Disk, error) {
 	path := filepath.Join(folder, DiskFile)
 	info, err := os.Stat(path)
@@ -61,13 +62,15 @@ func OpenDisk(folder string, start int64) (*Disk, error) {
 	if err != nil {
 		return nil, err
 	}
-	if info.Size() == 0 { // bbolt would take it for a new file
+
+	if info.Size() == 0 { // bbolt would silently initialize an empty file as a new database
 		return nil, fmt.Errorf("%s: %w: it is empty; restore a backup, or remove the file to start with an empty database", path, ErrDamaged)
 	}
 	err = checkBeforeOpen(path)
 	if err != nil {
 		return nil, err
 	}
+
 	db, file, err := openBolt(path, info.Size())
 	if err != nil {
 		return nil, err
@@ -75,6 +78,7 @@ func OpenDisk(folder string, start int64) (*Disk, error) {
 	if replaced(path, file.info) {
 		return nil, errors.Join(errInUse(folder), db.Close())
 	}
+
 	d := &Disk{
 		path: file.path, db: db, file: file, isNew: isNew, commit: (*bbolt.Tx).Commit, rename: os.Rename,
 		renamesOpen: runtime.GOOS != "windows", streams: make(map[headName]*stagedStream),
@@ -86,25 +90,30 @@ func OpenDisk(folder string, start int64) (*Disk, error) {
 		_ = db.Close()
 		return nil, withPath(path, err)
 	}
+
+	// Remove the temporary file of a compaction that was killed. If this fails, the next Compact reports the error.
 	if _, next, err := d.compactPaths(); err == nil {
-		_ = os.Remove(next) // left by a server that was killed; if it stays, the next Compact reports it
+		_ = os.Remove(next)
 	}
 	return d, nil
 }
 
-// replaced reports whether a path leads to another file than the one that was opened. A process that waits for the lock
-// of a file gets it when the server has replaced the file with Compact. That server still runs.
+// replaced reports whether path now names a different file than the one that was opened. This happens if a running
+// server compacts its database while we wait for the file lock. We then get the lock of the obsolete file, although the
+// database is still in use.
 func replaced(path string, opened fs.FileInfo) bool {
 	now, err := os.Stat(path)
 	return err == nil && !os.SameFile(now, opened)
 }
 
-// checkSaved returns an error if a directory has saved copies. It names the newest one.
+// checkSaved returns an error if the directory contains a copy that a server saved after its database file was removed.
+// The error names the newest copy.
 func checkSaved(folder string) error {
 	files, err := os.ReadDir(folder) // sorted by name
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
+
 	for _, f := range slices.Backward(files) {
 		if strings.HasPrefix(f.Name(), SavedPrefix) {
 			return fmt.Errorf("%s is missing, but %s holds the events that the server saved when it was removed: "+
@@ -115,12 +124,13 @@ func checkSaved(folder string) error {
 	return nil
 }
 
-// createDisk creates an empty file, unless there is one. The file gets its name when it is complete. So an incomplete
-// file with this name is a damaged one.
+// createDisk creates an empty database at path, unless one exists. It builds the file under a temporary name, so a
+// crash cannot leave a half-built database at path. An incomplete file there can therefore be reported as damaged.
 func createDisk(folder, path string, start int64) error {
 	if err := os.MkdirAll(folder, 0o750); err != nil {
 		return err
 	}
+
 	f, err := os.CreateTemp(folder, DiskFile+".new-*")
 	if err != nil {
 		return err
@@ -130,6 +140,7 @@ func createDisk(folder, path string, start int64) error {
 	if err := f.Close(); err != nil {
 		return err
 	}
+
 	db, _, err := openBolt(made, 0)
 	if err != nil {
 		return err
@@ -151,10 +162,12 @@ func createDisk(folder, path string, start int64) error {
 	if err := errors.Join(err, db.Close()); err != nil {
 		return err
 	}
+
+	// Prefer a hard link, because a rename would overwrite a database that another process has just created.
 	switch err := os.Link(made, path); {
 	case errors.Is(err, fs.ErrExist):
-		return nil // another process has created it
-	case err != nil: // the file system has no hard links
+		return nil // another process created the database first
+	case err != nil: // assume that the file system does not support hard links
 		if err := os.Rename(made, path); err != nil {
 			return err
 		}
@@ -162,32 +175,35 @@ func createDisk(folder, path string, start int64) error {
 	return syncFolder(folder)
 }
 
-// syncFolder writes the names in a directory to disk, if the system supports it.
+// syncFolder flushes a directory to disk, so that a new or renamed file in it survives a power failure.
 func syncFolder(folder string) error {
 	dir, err := os.Open(folder) // #nosec G304 -- the caller chooses the directory
 	if err != nil {
 		return err
 	}
-	if err := dir.Sync(); errors.Is(err, syscall.EIO) || errors.Is(err, syscall.ENOSPC) { // others mean "not supported"
+
+	// Report only I/O errors and a full disk. Other errors mean that the system cannot sync directories.
+	if err := dir.Sync(); errors.Is(err, syscall.EIO) || errors.Is(err, syscall.ENOSPC) {
 		return errors.Join(err, dir.Close())
 	}
 	return dir.Close()
 }
 
-// openBolt opens a file of bbolt for writing.
+// openBolt opens and locks a bbolt file for writing. size is the file's current size.
 func openBolt(path string, size int64) (*guardedDB, *diskFile, error) {
 	options := bbolt.Options{
 		FreelistType: bbolt.FreelistMapType, NoStatistics: true, InitialMmapSize: mapSize(size),
-		NoFreelistSync: true, // else Open might write before diskFile.confirm is called
+		NoFreelistSync: true, // otherwise, Open might write before diskFile.confirm has made the last commit durable
 	}
 	db, file, err := lockAndMap(path, options)
-	if errors.Is(err, syscall.ENOMEM) { // the address space of the process is limited
+	if errors.Is(err, syscall.ENOMEM) { // the address space is limited, so retry with bbolt's default mapping
 		options.InitialMmapSize = 0
 		db, file, err = lockAndMap(path, options)
 	}
 	if err != nil {
 		return nil, nil, err
 	}
+
 	db.NoFreelistSync, db.AllocSize = false, growth(size)
 	opened, err := newDiskFile(file)
 	if err != nil {
@@ -196,14 +212,15 @@ func openBolt(path string, size int64) (*guardedDB, *diskFile, error) {
 	return &guardedDB{DB: db, file: file, pageSize: int64(db.Info().PageSize), broken: make(chan struct{})}, opened, nil
 }
 
-// lockAndMap calls bbolt.Open, explains its error, and also returns the database's file. For a damaged file, bbolt may panic, and
-// would leave the file locked.
+// lockAndMap opens a bbolt database and returns it along with its underlying file. It translates bbolt's errors and
+// panics into errors that a user can act on.
 func lockAndMap(path string, options bbolt.Options) (db *bbolt.DB, file *os.File, err error) {
 	options.Timeout = lockTime
 	options.OpenFile = func(name string, flag int, mode fs.FileMode) (_ *os.File, err error) {
 		file, err = os.OpenFile(name, flag, mode) // #nosec G304 -- the caller chooses the directory
 		return file, err
 	}
+
 	err = catchPanics(func() (err error) {
 		db, err = bbolt.Open(path, 0o600, &options)
 		return err
@@ -214,6 +231,7 @@ func lockAndMap(path string, options bbolt.Options) (db *bbolt.DB, file *os.File
 	case errors.Is(err, bolterrors.ErrTimeout):
 		return nil, nil, errInUse(filepath.Dir(path))
 	case errors.Is(err, ErrDamaged):
+		// bbolt panicked on a damaged file and left it open and locked, so release the file here.
 		if file != nil {
 			_ = unlockFile(file)
 			_ = file.Close()
@@ -226,7 +244,7 @@ func lockAndMap(path string, options bbolt.Options) (db *bbolt.DB, file *os.File
 	}
 }
 
-// withPath names the file in the reason for which it cannot be opened.
+// withPath adds the file's path to an error from opening it. If the file is damaged, it also adds recovery advice.
 func withPath(path string, err error) error {
 	if errors.Is(err, ErrDamaged) {
 		return withAdvice(path, err)
@@ -238,19 +256,20 @@ func errInUse(folder string) error {
 	return fmt.Errorf("the directory %s is already in use by this or another process", folder)
 }
 
-// diskState is the content of the bucket state.
+// diskState is the decoded content of the "state" bucket.
 type diskState struct {
 	tip       Tip
 	scavenged int64
 	ahead     ahead
 }
 
-// readDiskState reads the state, and checks that the format is known and the end of the log exists.
+// readDiskState decodes the "state" bucket. It fails if the file's format is unknown or the end of the log is damaged.
 func readDiskState(tx *bbolt.Tx) (s diskState, err error) {
 	err = checkFormat(tx)
 	if err != nil {
 		return s, err
 	}
+
 	state := tx.Bucket(bucketState)
 	at, scavenged := state.Get(keyTip), state.Get(keyScavenged)
 	if len(at) != positionSize || len(scavenged) != 8 {
@@ -259,6 +278,7 @@ func readDiskState(tx *bbolt.Tx) (s diskState, err error) {
 	p := parsePosition(at)
 	s.tip = Tip{Commit: p.Commit, End: p.Prepare}
 	s.scavenged = int64(binary.BigEndian.Uint64(scavenged))
+
 	s.ahead, err = aheadIn(state)
 	if err != nil {
 		return s, err
@@ -266,7 +286,7 @@ func readDiskState(tx *bbolt.Tx) (s diskState, err error) {
 	return s, checkEnd(tx, s.tip, s.ahead.from)
 }
 
-// load reads the state, and removes an unfinished append.
+// load initializes d from the state in its file, and removes the events of an append that was never finished.
 func (d *Disk) load() error {
 	var state diskState
 	err := d.read(func(tx *bbolt.Tx) (err error) {
@@ -276,13 +296,15 @@ func (d *Disk) load() error {
 	if err != nil {
 		return err
 	}
+
 	d.tip.Store(&state.tip)
 	d.scavenged.Store(state.scavenged)
 	d.ahead = state.ahead
+
 	if err := d.removeAhead(); err != nil {
 		return err
 	}
-	return d.Rollback()
+	return d.Rollback() // initializes the writer's positions from the tip
 }
 
 func putTip(tx *bbolt.Tx, tip Tip) error {

@@ -8,7 +8,8 @@ import (
 	"syscall"
 )
 
-// copyOwner gives a file the group and the owner of another one, as far as the process may.
+// copyOwner copies a file's group and owner to another file. It ignores errors, because the process may lack the
+// permission to do this.
 func copyOwner(to *os.File, from fs.FileInfo) {
 	if s, ok := from.Sys().(*syscall.Stat_t); ok {
 		_ = to.Chown(-1, int(s.Gid))

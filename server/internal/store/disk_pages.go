@@ -13,11 +13,11 @@ import (
 	bolterrors "go.etcd.io/bbolt/errors"
 )
 
-// This file reads the pages of a file without bbolt, which ends the process or opens nothing when it finds certain
-// kinds of damage. A bucket is a tree: branch pages have the first keys and the numbers of the pages below them, and
-// leaf pages have keys and values. Numbers have the byte order of the machine.
+// This file parses bbolt's file format directly, because some kinds of damage make bbolt crash the process or fail to
+// open the file. Each bucket is a tree of pages. A branch page holds the first key and the page number of each child,
+// and a leaf page holds keys and values. Numbers are in the machine's byte order.
 
-// pageFile has the pages of a file as of its last commit.
+// pageFile reads the raw pages of a bbolt file, as of the file's last commit.
 type pageFile struct {
 	io.ReaderAt
 	meta
@@ -25,13 +25,14 @@ type pageFile struct {
 	metas int // the number of meta pages that are not damaged
 }
 
-// meta is a meta page. There are two, and a commit overwrites the older one.
+// meta is a decoded bbolt meta page, which describes one commit. A file has two meta pages, and each commit overwrites
+// the older one.
 type meta struct {
 	pageSize int64
-	root     uint64 // the page with the buckets
-	freeList uint64 // the page with the list of free pages, or noFreeList
+	root     uint64 // the number of the root page, which lists the buckets
+	freeList uint64 // the number of the page that lists the free pages, or noFreeList
 	end      uint64 // the number of pages in use
-	commit   uint64 // the number of the transaction
+	commit   uint64 // the ID of the transaction that wrote this meta page
 }
 
 const (
@@ -44,7 +45,7 @@ const (
 	branchPage   = 1
 	leafPage     = 2
 	freeListPage = 16
-	bucketFlag   = 1 // of an element whose value is a bucket
+	bucketFlag   = 1 // marks a leaf element whose value is a bucket
 )
 
 func number(b []byte, at int) uint64   { return binary.NativeEndian.Uint64(b[at:]) }
@@ -56,18 +57,23 @@ func readMeta(f io.ReaderAt, at int64) (m meta, err error) {
 	if _, err := f.ReadAt(b, at); err != nil {
 		return m, err
 	}
+
 	b = b[pageHeaderSize:]
 	sum := fnv.New64a()
 	_, _ = sum.Write(b[:metaSize-8])
 	if number32(b, 0) != metaMagic || number(b, metaSize-8) != sum.Sum64() {
 		return m, fmt.Errorf("%w: checksum mismatch in the meta page at byte %d", ErrDamaged, at)
 	}
+
 	return meta{pageSize: int64(number32(b, 8)), root: number(b, 16), freeList: number(b, 32), end: number(b, 40), commit: number(b, 48)}, nil
 }
 
-// readPages finds the last commit of a file. If both meta pages are damaged, the result has no root.
+// readPages returns a pageFile for the newest commit whose meta page is intact. If both meta pages are damaged, the
+// result has no root page.
 func readPages(f io.ReaderAt, size int64) *pageFile {
 	p := &pageFile{ReaderAt: f, size: size, meta: meta{pageSize: int64(os.Getpagesize()), freeList: noFreeList}}
+
+	// The second meta page starts one page into the file. The page size is not known yet, so try each power of two.
 	const smallest, largest = 1 << 10, 16 << 20
 	for at := int64(0); at <= largest; at = max(smallest, 2*at) {
 		m, err := readMeta(f, at)
@@ -81,7 +87,7 @@ func readPages(f io.ReaderAt, size int64) *pageFile {
 	return p
 }
 
-// page reads a page with the pages that continue it.
+// page reads the page with the given number, including its overflow pages.
 func (p *pageFile) page(id uint64) ([]byte, error) {
 	header := make([]byte, pageHeaderSize)
 	if id > uint64(p.size/p.pageSize) {
@@ -91,10 +97,12 @@ func (p *pageFile) page(id uint64) ([]byte, error) {
 	if _, err := p.ReadAt(header, at); err != nil {
 		return nil, p.readError(id, err)
 	}
+
 	length := (int64(number32(header, 12)) + 1) * p.pageSize
 	if number(header, 0) != id || at+length > p.size {
 		return nil, fmt.Errorf("%w: page %d has unexpected content", ErrDamaged, id)
 	}
+
 	b := make([]byte, length)
 	if _, err := p.ReadAt(b, at); err != nil {
 		return nil, p.readError(id, err)
@@ -102,13 +110,14 @@ func (p *pageFile) page(id uint64) ([]byte, error) {
 	return b, nil
 }
 
-// readFreeList returns the numbers of the free pages, in eight bytes each.
+// readFreeList returns the numbers of the file's free pages, encoded as eight bytes each.
 func (p *pageFile) readFreeList() ([]byte, error) {
 	page, err := p.page(p.freeList)
 	if err != nil {
 		return nil, err
 	}
-	const large = 0xFFFF // then the first number is the count
+
+	const large = 0xFFFF // this count means that the real count is stored in front of the page numbers
 	count, ids := uint64(binary.NativeEndian.Uint16(page[10:])), page[pageHeaderSize:]
 	if count == large {
 		count, ids = number(ids, 0), ids[8:]
@@ -123,25 +132,28 @@ func (p *pageFile) readError(id uint64, err error) error {
 	return fmt.Errorf("%w: page %d cannot be read: %w", ErrDamaged, id, err)
 }
 
-// element is an element of a branch page, with the number of a page, or of a leaf page, with a value.
+// element is one item in a bbolt page. In a branch page it points to a child page, and in a leaf page it holds a value.
 type element struct {
 	key, value []byte
 	page       uint64
 	isBucket   bool
 }
 
-// elements returns the elements of a page that can be read, and an error if there are others.
+// elements decodes the elements of a branch or leaf page. If some are damaged, it returns the readable ones along with
+// an error.
 func elements(page []byte) (all []element, isLeaf bool, err error) {
 	flags, count := binary.NativeEndian.Uint16(page[8:]), int(binary.NativeEndian.Uint16(page[10:]))
 	if flags != branchPage && flags != leafPage {
 		return nil, false, fmt.Errorf("%w: unknown page type", ErrDamaged)
 	}
 	isLeaf = flags == leafPage
+
 	for i := range count {
 		at := pageHeaderSize + i*elementSize
 		if at+elementSize > len(page) {
 			return all, isLeaf, fmt.Errorf("%w: a page claims more entries than it can hold", ErrDamaged)
 		}
+
 		head, e := page[at:], element{}
 		from, keySize, valueSize := number32(head, 0), number32(head, 4), uint64(0)
 		if isLeaf {
@@ -150,6 +162,7 @@ func elements(page []byte) (all []element, isLeaf bool, err error) {
 		} else {
 			e.page = number(head, 8)
 		}
+
 		if from += uint64(at); from+keySize+valueSize > uint64(len(page)) {
 			err = fmt.Errorf("%w: an entry extends outside its page", ErrDamaged)
 			continue
@@ -160,17 +173,20 @@ func elements(page []byte) (all []element, isLeaf bool, err error) {
 	return all, isLeaf, err
 }
 
-// treeReader reads the keys and values of a bucket in their order.
+// treeReader walks the pages of a bucket, and calls visit for each key and value in key order.
 type treeReader struct {
 	*pageFile
 	visit func(e *element) error
-	// lost is called for damage. The keys from low to high are missing or incomplete there. A nil high has no limit.
+	// lost is called for each damaged part of the tree. Keys from low up to high may be missing there. A nil high means
+	// that the range has no upper limit.
 	lost func(low, high []byte, err error) error
 }
 
-// maxDepth is more than the depth of any tree. A damaged page can refer to a page above it.
+// maxDepth is deeper than any valid tree. It stops the endless recursion that a damaged page causes by pointing to one
+// of its ancestors.
 const maxDepth = 32
 
+// read walks the subtree that starts at page id. Its keys are expected to lie between low and high.
 func (t *treeReader) read(id uint64, low, high []byte, depth int) error {
 	page, err := t.page(id)
 	if err == nil && (depth > maxDepth || id >= t.end) {
@@ -192,6 +208,7 @@ func (t *treeReader) readPage(page, low, high []byte, depth int) error {
 			return err
 		}
 	}
+
 	for i := range all {
 		if isLeaf {
 			if err := t.visit(&all[i]); err != nil {
@@ -199,6 +216,7 @@ func (t *treeReader) readPage(page, low, high []byte, depth int) error {
 			}
 			continue
 		}
+
 		to := high
 		if i+1 < len(all) {
 			to = all[i+1].key
@@ -210,7 +228,8 @@ func (t *treeReader) readPage(page, low, high []byte, depth int) error {
 	return nil
 }
 
-// areInOrder reports whether the keys increase from low to high. A nil high has no limit.
+// areInOrder reports whether the elements' keys are strictly increasing and lie in [low, high). A nil high means that
+// there is no upper limit.
 func areInOrder(all []element, low, high []byte) bool {
 	for i := range all {
 		key := all[i].key
@@ -222,13 +241,14 @@ func areInOrder(all []element, low, high []byte) bool {
 	return true
 }
 
-// bucket reads a bucket of the root.
+// bucket finds the top-level bucket with the given name and walks its tree.
 func (t *treeReader) bucket(name []byte) error {
 	found := false
 	root := treeReader{pageFile: t.pageFile, lost: t.lost, visit: func(e *element) error {
 		if found = found || string(e.key) == string(name); string(e.key) != string(name) {
 			return nil
 		}
+
 		const headerSize = 16
 		switch {
 		case !e.isBucket || len(e.value) < headerSize:
@@ -238,8 +258,9 @@ func (t *treeReader) bucket(name []byte) error {
 		case len(e.value) < headerSize+pageHeaderSize:
 			return t.lost(nil, nil, fmt.Errorf("%w: invalid bucket %s", ErrDamaged, name))
 		}
-		return t.readPage(e.value[headerSize:], nil, nil, 0) // a small bucket is in the page of the root
+		return t.readPage(e.value[headerSize:], nil, nil, 0) // bbolt stores a small bucket inline, in its parent's page
 	}}
+
 	err := root.read(t.root, nil, nil, 0)
 	if err == nil && !found {
 		err = t.lost(nil, nil, fmt.Errorf("%w: the bucket %s is missing", ErrDamaged, name))
@@ -247,7 +268,8 @@ func (t *treeReader) bucket(name []byte) error {
 	return err
 }
 
-// check returns an error if a page of a bucket is damaged. It does not check blocks.
+// check walks the tree of every bucket, and returns an error if a page is damaged. It does not verify the checksums of
+// the stored records.
 func (p *pageFile) check() error {
 	t := treeReader{pageFile: p, lost: func(_, _ []byte, err error) error { return err }, visit: func(e *element) error {
 		if e.isBucket {
@@ -255,6 +277,7 @@ func (p *pageFile) check() error {
 		}
 		return nil
 	}}
+
 	for _, name := range allBuckets {
 		if err := t.bucket(name); err != nil {
 			return err
@@ -263,8 +286,8 @@ func (p *pageFile) check() error {
 	return nil
 }
 
-// lockPages opens a file to read its pages. It returns ErrTimeout of bbolt if a server has the file open, which would
-// change it meanwhile.
+// lockPages opens and locks a database file for reading its raw pages. It returns bbolt's ErrTimeout if a server has
+// the file open, because the server could change pages while we read them.
 func lockPages(path string) (p *pageFile, unlock func(), err error) {
 	f, err := os.Open(path) // #nosec G304 -- the caller chooses the directory
 	if err != nil {
@@ -274,7 +297,10 @@ func lockPages(path string) (p *pageFile, unlock func(), err error) {
 	if err != nil {
 		return nil, nil, errors.Join(err, f.Close())
 	}
-	var db *bbolt.DB // only has the lock; a damaged file may not open, but then no server can have it open
+
+	// Open the file with bbolt only to take its lock. Ignore errors other than a timeout: if the file is too damaged to
+	// open, no server can have it open either.
+	var db *bbolt.DB
 	err = catchPanics(func() (err error) {
 		db, err = bbolt.Open(path, 0, &bbolt.Options{ReadOnly: true, Timeout: lockTime})
 		return err
@@ -282,6 +308,7 @@ func lockPages(path string) (p *pageFile, unlock func(), err error) {
 	if errors.Is(err, bolterrors.ErrTimeout) {
 		return nil, nil, errors.Join(err, f.Close())
 	}
+
 	unlock = func() {
 		if db != nil {
 			_ = db.Close()

@@ -9,9 +9,9 @@ import (
 	"go.etcd.io/bbolt"
 )
 
-// How many records one transaction reads. It begins with few, because most readers want one event, and grows from
-// there. After the second page it only doubles, because a reader that stops has no use for the rest of its page. A read
-// over gRPC stops whenever its buffer is full.
+// These constants limit how many records one read transaction fetches. The first page is small, because most readers
+// want only one event. After the second page the limit merely doubles, because a reader that stops early wastes the
+// rest of its page. A read over gRPC does so whenever its buffer is full.
 const (
 	firstPage  = 8
 	secondPage = 64
@@ -19,19 +19,20 @@ const (
 	pageBytes  = 256 << 10
 )
 
-// page has the records that one transaction reads.
+// page holds the records that one read transaction has fetched.
 type page struct {
 	limit int
 	found []*Record
 	bytes int
-	more  bool
+	more  bool // the read must continue with another page
 
-	name, typ string // of the last record
+	name, typ string // the previous record's stream name and event type, reused to save allocations
 	matches   []stored
-	scavenged int64 // events up to there may be missing
-	known     int64 // the stream has at least the events up to this number
+	scavenged int64 // events up to this position may have been removed by a scavenge
+	known     int64 // the stream is known to reach this event number, so an index that ends earlier is damaged
 
-	// The memory of lent records.
+	// lent is true if the reader uses each record only during its callback. The page then reuses made and buf for the
+	// records of the next transaction.
 	lent bool
 	made []Record
 	buf  []byte
@@ -45,7 +46,7 @@ func (p *page) reset(limit int) {
 	p.made, p.buf = p.made[:0], p.buf[:0]
 }
 
-// release makes the page available for other readers.
+// release returns a pooled page to the pool, unless its buffer has grown too large to keep.
 func (p *page) release() {
 	if p.lent && cap(p.buf) <= maxKept {
 		clear(p.found[:cap(p.found)])
@@ -56,15 +57,16 @@ func (p *page) release() {
 	}
 }
 
-// diskReader has the reading methods of a Disk. If it lends, records are valid only until yield returns.
+// diskReader implements the read methods of a Disk. If lends is true, it reuses the memory of records, so each record
+// is valid only until yield returns.
 type diskReader struct {
 	*Disk
 	lends bool
 }
 
-// Lender is a store that can lend records. This is cheaper than records that stay valid.
+// Lender is a store that can read faster by reusing the memory of records, for callers that do not keep them.
 type Lender interface {
-	// Lend returns the same store, whose records are valid only until yield returns.
+	// Lend returns a view of the store whose records are valid only until yield returns.
 	Lend() Store
 }
 
@@ -93,11 +95,12 @@ func (d *Disk) LogBackward(before Position, at int64, yield func(*Record) bool) 
 
 func (p *page) full() bool { return len(p.found) >= p.limit || p.bytes >= pageBytes }
 
-// read runs look in a read transaction. The bytes that look gets are not valid after it has returned.
+// read calls look in a read transaction. Bytes that come from the transaction are valid only until look returns.
 func (d *Disk) read(look func(tx *bbolt.Tx) error) error {
 	err := catchPanics(func() error {
 		d.replacing.RLock()
 		defer d.replacing.RUnlock()
+
 		tx, err := d.db.begin(false)
 		if err != nil {
 			return err
@@ -108,7 +111,8 @@ func (d *Disk) read(look func(tx *bbolt.Tx) error) error {
 	return d.explained(err)
 }
 
-// explained adds to an error about damage what was done to the file, or else what helps.
+// explained makes an ErrDamaged error useful to the user. If the file was removed, replaced or truncated, it reports
+// that cause instead. Otherwise, it adds recovery advice.
 func (d *Disk) explained(err error) error {
 	if errors.Is(err, ErrDamaged) {
 		if missing := d.Missing(); missing != nil {
@@ -118,7 +122,8 @@ func (d *Disk) explained(err error) error {
 	return withAdvice(d.path, err)
 }
 
-// firstLimit returns how many records the first transaction reads: all if there are few, judging by their numbers.
+// firstLimit returns the page size for the first transaction of a stream read. A short range of event numbers is
+// fetched all at once.
 func firstLimit(first, last int64) int {
 	if n := last - first; n < largePage {
 		return int(n) + 1
@@ -126,18 +131,21 @@ func firstLimit(first, last int64) int {
 	return firstPage
 }
 
-// pages reads in one transaction after another, with growing limits, and calls yield for the records between them.
+// pages runs a read as a series of transactions with growing page sizes. look fills a page inside each transaction, and
+// yield receives the records after the transaction has ended. all is true if the read ran to completion.
 func (d diskReader) pages(limit int, look func(tx *bbolt.Tx, p *page) error, yield func(*Record) bool) (all bool, err error) {
 	p := &page{}
 	if d.lends {
 		p = lentPages.Get().(*page)
 		defer p.release()
 	}
+
 	for ; ; limit = min(max(2*limit, secondPage), largePage) {
 		p.reset(limit)
 		if err := d.read(func(tx *bbolt.Tx) error { return look(tx, p) }); err != nil {
 			return false, err
 		}
+
 		for _, r := range p.found {
 			if !yield(r) {
 				return false, nil
@@ -149,14 +157,15 @@ func (d diskReader) pages(limit int, look func(tx *bbolt.Tx, p *page) error, yie
 	}
 }
 
-// readPosition is the position as of which the records of a read are seen. It is determined once, after the first
-// transaction has begun, so that a scavenge cannot remove records in between unnoticed.
+// readPosition is the log position up to which a read sees records. It is chosen only after the read's first
+// transaction has begun. Otherwise, a scavenge could run in between and remove records that the read expects.
 type readPosition struct {
 	d     *Disk
 	at    int64
 	fixed bool
 }
 
+// get returns the position to read at. The first call raises it to the position of the last scavenge, if that is later.
 func (m *readPosition) get() int64 {
 	if !m.fixed {
 		m.at, m.fixed = max(m.at, m.d.scavenged.Load()), true
@@ -164,7 +173,8 @@ func (m *readPosition) get() int64 {
 	return m.at
 }
 
-// committed returns the position as of which a reader sees committed records.
+// committed returns the position at which to read the file. Staged records are not in the file, so Staged becomes the
+// end of the committed log.
 func (d *Disk) committed(at int64) readPosition {
 	if at == Staged {
 		at = d.Tip().End - 1
@@ -177,11 +187,13 @@ func (d diskReader) Events(stream string, first, last, at int64, yield func(*Rec
 	if first = max(first, 0); first > last {
 		return nil
 	}
+
 	m, next := d.committed(at), first
 	all, err := d.pages(firstLimit(first, last), func(tx *bbolt.Tx, p *page) error {
 		p.scavenged, p.known = d.scavenged.Load(), d.knownLast(stream, m.get())
 		return p.events(tx, stream, next, last, m.get(), &next)
 	}, yield)
+
 	if all && at == Staged {
 		for _, r := range d.stagedOf(stream, first, last) {
 			if !yield(r) {
@@ -197,6 +209,7 @@ func (d diskReader) EventsBackward(stream string, first, last, at int64, yield f
 	if first = max(first, 0); first > last {
 		return nil
 	}
+
 	if at == Staged {
 		staged := d.stagedOf(stream, first, last)
 		for _, r := range slices.Backward(staged) {
@@ -205,10 +218,12 @@ func (d diskReader) EventsBackward(stream string, first, last, at int64, yield f
 			}
 		}
 	}
+
 	m, next := d.committed(at), last
 	_, err := d.pages(firstLimit(first, last), func(tx *bbolt.Tx, p *page) error {
 		if p.scavenged, p.known = d.scavenged.Load(), d.knownLast(stream, m.get()); next != last {
-			p.known = max(p.known, next) // the event after it was found
+			// An earlier page returned a later event, so the stream reaches at least this number.
+			p.known = max(p.known, next)
 		}
 		return p.eventsBackward(tx, stream, first, next, m.get(), &next)
 	}, yield)
@@ -219,6 +234,7 @@ func (d diskReader) EventsBackward(stream string, first, last, at int64, yield f
 func (d diskReader) Log(from Position, at int64, yield func(*Record) bool) error {
 	m, next := d.committed(at), from
 	all, err := d.pages(firstPage, func(tx *bbolt.Tx, p *page) error { return p.log(tx, next, m.get(), &next) }, yield)
+
 	if all && at == Staged {
 		for _, r := range d.order {
 			if !r.Position().Before(from) && !yield(r.Record) {
@@ -238,17 +254,19 @@ func (d diskReader) LogBackward(before Position, at int64, yield func(*Record) b
 			}
 		}
 	}
+
 	m, next := d.committed(at), before
 	_, err := d.pages(firstPage, func(tx *bbolt.Tx, p *page) error { return p.logBackward(tx, next, m.get(), &next) }, yield)
 	return err
 }
 
-// stagedOf returns the staged events of a stream.
+// stagedOf returns a stream's uncommitted events with the numbers first to last.
 func (d *Disk) stagedOf(stream string, first, last int64) []*Record {
 	s := d.streams[nameOf(stream)]
 	if s == nil {
 		return nil
 	}
+
 	var records []*Record
 	for _, r := range s.records {
 		if r.Number >= first && r.Number <= last {
@@ -258,13 +276,16 @@ func (d *Disk) stagedOf(stream string, first, last int64) []*Record {
 	return records
 }
 
-// events reads events of a stream. If there are more, next is the number to continue with.
+// events fills the page with a stream's events numbered first to last, as of position at. If the page fills up, it sets
+// next to the event number to continue from.
 func (p *page) events(tx *bbolt.Tx, stream string, first, last, at int64, next *int64) error {
 	f, err := p.finder(tx, stream)
 	if f == nil {
 		return err
 	}
-	before := entry{last: -1, commit: -1} // the entry before e
+
+	// Find the first index entry to read. Track the entry before it, so that missing entries can be detected.
+	before := entry{last: -1, commit: -1}
 	e, ok, err := f.at(first)
 	if err == nil && (!ok || e.last < first) {
 		if ok {
@@ -274,17 +295,20 @@ func (p *page) events(tx *bbolt.Tx, stream string, first, last, at int64, next *
 	} else {
 		before.last = e.first - 1
 	}
+
 	for ; ok && err == nil; e, ok, err = f.parse(f.c.Next()) {
 		if err := p.checkGap(&before, &e); err != nil || e.first > last {
 			return err
 		}
 		before = e
+
 		past, err := p.match(f, &e, first, last, at)
 		if err != nil {
 			return err
 		}
 		matches := p.matches[:min(len(p.matches), p.limit-len(p.found))]
 		p.records(matches, false)
+
 		if p.full() {
 			reached := p.found[len(p.found)-1].Number
 			p.more = reached < last
@@ -295,22 +319,28 @@ func (p *page) events(tx *bbolt.Tx, stream string, first, last, at int64, next *
 			return nil
 		}
 	}
+
+	// The index has no more entries. It is damaged if the stream is known to have more of the requested events.
 	if err == nil && before.last < min(last, p.known) {
 		return p.gapError(before.last+1, p.known)
 	}
 	return err
 }
 
-// eventsBackward reads events of a stream from last down.
+// eventsBackward fills the page with a stream's events from last down to first, as of position at. If the page fills
+// up, it sets next to the event number to continue from.
 func (p *page) eventsBackward(tx *bbolt.Tx, stream string, first, last, at int64, next *int64) error {
 	f, err := p.finder(tx, stream)
 	if f == nil {
 		return err
 	}
-	after := entry{commit: -1} // the entry after e
+
+	// Track the entry after the current one, to detect gaps in the index. Its commit is -1 if there is none.
+	after := entry{commit: -1}
 	if last <= p.known {
 		after = entry{first: last + 1}
 	}
+
 	for e, ok, err := f.at(last); ok || err != nil; e, ok, err = f.parse(f.c.Prev()) {
 		if err != nil {
 			return err
@@ -324,11 +354,13 @@ func (p *page) eventsBackward(tx *bbolt.Tx, stream string, first, last, at int64
 		if e.last < first {
 			return nil
 		}
+
 		if _, err = p.match(f, &e, first, last, at); err != nil {
 			return err
 		}
 		matches := p.matches[max(0, len(p.matches)-(p.limit-len(p.found))):]
 		p.records(matches, true)
+
 		if p.full() {
 			reached := p.found[len(p.found)-1].Number
 			p.more = reached > first
@@ -336,14 +368,15 @@ func (p *page) eventsBackward(tx *bbolt.Tx, stream string, first, last, at int64
 			return nil
 		}
 	}
+
 	if after.commit >= 0 {
 		return p.checkGap(&entry{last: -1, commit: -1}, &after)
 	}
 	return nil
 }
 
-// checkGap returns an error if events are missing between two entries of a stream and no scavenge has removed them. The
-// index has no checksums, so a damaged entry can lead to another stream.
+// checkGap returns an error if events are missing between two neighboring index entries, unless a scavenge may have
+// removed them. The index has no checksums, so without this check a damaged entry could silently hide events.
 func (p *page) checkGap(before, e *entry) error {
 	if e.first == DeletedNumber || e.first <= before.last+1 || max(before.commit, 0) <= p.scavenged {
 		return nil
@@ -355,7 +388,7 @@ func (p *page) gapError(first, last int64) error {
 	return fmt.Errorf("%w: the index lacks events %d to %d of stream %q", ErrDamaged, first, last, p.name)
 }
 
-// finder returns a finder for the entries of a stream, nil if the stream does not exist.
+// finder returns a cursor over the index entries of a stream, or nil if the stream does not exist.
 func (p *page) finder(tx *bbolt.Tx, stream string) (*finder, error) {
 	p.name = stream
 	id, err := streamID(tx, stream)
@@ -365,10 +398,12 @@ func (p *page) finder(tx *bbolt.Tx, stream string) (*finder, error) {
 	return newFinder(tx, id), nil
 }
 
-// match reads the events of an entry. past says that an event was written after at.
+// match reads the block that the index entry e points to, and puts the stream's events numbered first to last in
+// p.matches. past is true if it stopped at a record that was committed after position at.
 func (p *page) match(f *finder, e *entry, first, last, at int64) (past bool, err error) {
 	p.matches = p.matches[:0]
 	records, err := f.block(e.block)
+
 	reached := int64(-1)
 	for len(records) > 0 && err == nil {
 		var s stored
@@ -378,6 +413,7 @@ func (p *page) match(f *finder, e *entry, first, last, at int64) (past bool, err
 		if s.commit > at {
 			return true, nil
 		}
+
 		if s.stream != f.stream || s.kind != Event || (s.number == DeletedNumber) != (e.first == DeletedNumber) {
 			continue
 		}
@@ -388,29 +424,34 @@ func (p *page) match(f *finder, e *entry, first, last, at int64) (past bool, err
 			p.matches = append(p.matches, s)
 		}
 	}
+
 	if err == nil && reached != e.last {
 		err = fmt.Errorf("%w: the index has a wrong position for events %d to %d of stream %q", ErrDamaged, e.first, e.last, p.name)
 	}
 	return false, err
 }
 
-// log reads records of the log. If there are more, next is the position to continue from.
+// log fills the page with the log's records, starting at position from. If the page fills up, it sets next to the
+// position to continue from.
 func (p *page) log(tx *bbolt.Tx, from Position, at int64, next *Position) error {
 	c := tx.Bucket(bucketLog).Cursor()
 	k, v := lastUpTo(c, positionKey(from))
 	if k == nil {
 		k, v = c.First()
 	}
+
 	for ; k != nil; k, v = c.Next() {
 		if len(k) == positionSize && parsePosition(k).Commit > at {
 			return nil
 		}
+
 		p.matches = p.matches[:0]
 		past, err := p.matchLog(k, v, func(at Position) bool { return !at.Before(from) }, at)
 		if err != nil {
 			return err
 		}
 		p.records(p.matches[:min(len(p.matches), p.limit-len(p.found))], false)
+
 		if p.full() {
 			reached := p.found[len(p.found)-1].Position()
 			p.more, *next = true, Position{reached.Commit, reached.Prepare + 1}
@@ -423,18 +464,21 @@ func (p *page) log(tx *bbolt.Tx, from Position, at int64, next *Position) error 
 	return nil
 }
 
-// logBackward reads records of the log from a position down.
+// logBackward fills the page with the log's records that precede position before, newest first. If the page fills up,
+// it sets next to the position to continue from.
 func (p *page) logBackward(tx *bbolt.Tx, before Position, at int64, next *Position) error {
 	c := tx.Bucket(bucketLog).Cursor()
 	if behind := (Position{Commit: at, Prepare: at}); behind.Before(before) {
-		before = Position{Commit: at, Prepare: at + 1} // prepares have lower positions than their commit
+		before = Position{Commit: at, Prepare: at + 1} // includes all of commit at, since Prepare never exceeds Commit
 	}
+
 	for k, v := lastUpTo(c, positionKey(before)); k != nil; k, v = c.Prev() {
 		p.matches = p.matches[:0]
 		if _, err := p.matchLog(k, v, func(at Position) bool { return at.Before(before) }, at); err != nil {
 			return err
 		}
 		p.records(p.matches[max(0, len(p.matches)-(p.limit-len(p.found))):], true)
+
 		if p.full() {
 			p.more, *next = true, p.found[len(p.found)-1].Position()
 			return nil
@@ -443,7 +487,8 @@ func (p *page) logBackward(tx *bbolt.Tx, before Position, at int64, next *Positi
 	return nil
 }
 
-// matchLog reads the records of a block. past says that a record was written after at.
+// matchLog decodes a block, and appends the records that wanted accepts to p.matches. past is true if it stopped at a
+// record that was committed after position at.
 func (p *page) matchLog(k, v []byte, wanted func(Position) bool, at int64) (past bool, err error) {
 	records, err := openBlock(k, v)
 	for len(records) > 0 && err == nil {

@@ -6,17 +6,18 @@ import (
 	"go.etcd.io/bbolt"
 )
 
-// diskScavenged has the records to remove, by block and in the order of the log. It needs a few bytes for each record.
+// diskScavenged lists the records that a scavenge will remove from the file, grouped by block and in log order. It
+// needs only a few bytes of memory per record.
 type diskScavenged struct {
 	disk   *Disk
 	to     int64
 	blocks []scavengedBlock
 }
 
-// scavengedBlock is a block with the indexes of its records to remove, nil for all of them.
+// scavengedBlock lists the records that a scavenge will remove from one block.
 type scavengedBlock struct {
 	at   Position
-	gone []uint16
+	gone []uint16 // the indexes of the records to remove, or nil to remove the whole block
 }
 
 // blocksPerStep is how many blocks are changed in one transaction.
@@ -31,6 +32,7 @@ func (d *Disk) Scavenge(drop func(*Record) (bool, error)) (Scavenged, error) {
 		if err := d.read(func(tx *bbolt.Tx) error { return p.block(tx, &next, found.to, &more) }); err != nil {
 			return nil, err
 		}
+
 		b := scavengedBlock{at: next}
 		next.Prepare++
 		for i, r := range p.found {
@@ -45,6 +47,7 @@ func (d *Disk) Scavenge(drop func(*Record) (bool, error)) (Scavenged, error) {
 				b.gone = append(b.gone, uint16(i))
 			}
 		}
+
 		if len(b.gone) > 0 {
 			if len(b.gone) == len(p.found) {
 				b.gone = nil
@@ -55,26 +58,29 @@ func (d *Disk) Scavenge(drop func(*Record) (bool, error)) (Scavenged, error) {
 	return found, nil
 }
 
-// block reads the records of the first block at or after a position, and sets at to the position of this block.
+// block fills the page with the first block whose key is at or after *at, and sets *at to that key. It sets *more to
+// false instead if no such block starts by position to.
 func (p *page) block(tx *bbolt.Tx, at *Position, to int64, more *bool) error {
 	k, v := tx.Bucket(bucketLog).Cursor().Seek(positionKey(*at))
 	if *more = len(k) == positionSize && parsePosition(k).Commit <= to; !*more {
 		return nil
 	}
+
 	*at = parsePosition(k)
 	_, err := p.matchLog(k, v, func(Position) bool { return true }, Staged)
 	p.records(p.matches, false)
 	return err
 }
 
-// Apply implements Scavenged. If it is not called until the end, the next scavenge removes the rest.
+// Apply implements Scavenged. If the caller stops early, the next scavenge removes the rest.
 func (s *diskScavenged) Apply() (more bool, err error) {
 	n := min(blocksPerStep, len(s.blocks))
 	if n == 0 {
 		return false, nil
 	}
+
 	d := s.disk
-	d.scavenged.Store(s.to) // set first, because readers have to know before records are missing
+	d.scavenged.Store(s.to) // set before removing anything, or readers would mistake the missing records for damage
 	d.free.measure()
 	err = d.update(func(tx *bbolt.Tx) error {
 		for i := range s.blocks[:n] {
@@ -88,17 +94,20 @@ func (s *diskScavenged) Apply() (more bool, err error) {
 	if err != nil {
 		return false, err
 	}
+
 	s.blocks = s.blocks[n:]
 	return len(s.blocks) > 0, nil
 }
 
-// apply removes records of a block from the file.
+// apply rewrites the block without the scavenged records, and updates the index entries that point to it. A block that
+// becomes empty is deleted.
 func (b *scavengedBlock) apply(tx *bbolt.Tx) error {
 	log, key := tx.Bucket(bucketLog), positionKey(b.at)
 	records, err := openBlock(key, log.Get(key))
 	if err != nil {
 		return err
 	}
+
 	kept := make([]byte, checksumSize, checksumSize+len(records))
 	entries := make(map[entryID]*keptEntry)
 	gone := b.gone
@@ -107,10 +116,12 @@ func (b *scavengedBlock) apply(tx *bbolt.Tx) error {
 		if s, records, err = nextStored(records); err != nil {
 			return err
 		}
+
 		goes := b.gone == nil
 		if len(gone) > 0 && int(gone[0]) == i {
 			goes, gone = true, gone[1:]
 		}
+
 		if s.kind == Event {
 			id := entryID{s.stream, s.number == DeletedNumber}
 			e := entries[id]
@@ -128,6 +139,7 @@ func (b *scavengedBlock) apply(tx *bbolt.Tx) error {
 			kept = append(kept, s.raw...)
 		}
 	}
+
 	streams := tx.Bucket(bucketStreams)
 	for id, e := range entries {
 		if !e.changed {
@@ -137,28 +149,30 @@ func (b *scavengedBlock) apply(tx *bbolt.Tx) error {
 			return err
 		}
 	}
+
 	if len(kept) == checksumSize {
 		return log.Delete(key)
 	}
 	return putBlock(log, b.at, kept)
 }
 
-// entryID identifies an entry of a block. A tombstone has its own entry.
+// entryID identifies one of the index entries that point to a block. A stream can have two: one for its events and one
+// for its tombstone.
 type entryID struct {
 	stream    uint64
 	tombstone bool
 }
 
-// keptEntry is what remains of an entry.
+// keptEntry tracks which events of an index entry survive a scavenge.
 type keptEntry struct {
-	any     int64 // the number of one of its events
-	changed bool
-	kept    bool
+	any     int64 // the number of any event in the entry, used to find the entry in the index
+	changed bool  // at least one event is removed
+	kept    bool  // at least one event survives
 	last    int64
 	commit  int64
 }
 
-// put writes the changed entry, or deletes it if no event remains.
+// put updates the index entry to end at its last surviving event, or deletes the entry if no event survives.
 func (e *keptEntry) put(streams *bbolt.Bucket, stream uint64, block Position) error {
 	k, v := lastUpTo(streams.Cursor(), entryKey(stream, e.any))
 	if k == nil {
@@ -171,6 +185,7 @@ func (e *keptEntry) put(streams *bbolt.Bucket, stream uint64, block Position) er
 	if is.stream != stream || is.block != block {
 		return fmt.Errorf("%w: an event is missing from its stream", ErrDamaged)
 	}
+
 	if !e.kept {
 		return streams.Delete(is.key())
 	}

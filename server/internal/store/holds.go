@@ -10,23 +10,24 @@ import (
 // goroutine may call its methods, and they take constant time.
 type Holds struct {
 	mu      sync.Mutex
-	commits linked.List // of int64: the last commit of the log when each hold began, the oldest first
+	commits linked.List // for each hold, the log's last commit position (an int64) when it was added; oldest first
 }
 
 // Add holds back what is committed to log from now on, until release is called. Further calls of release do nothing.
 func (h *Holds) Add(log Store) (release func()) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
+
 	hold := h.commits.PushBack(log.Tip().Commit)
 	return func() {
 		h.mu.Lock()
 		defer h.mu.Unlock()
-		h.commits.Remove(hold) // it does nothing the second time
+		h.commits.Remove(hold) // removing an element twice is harmless
 	}
 }
 
-// Limit returns the last commit that is not held back. The reader has to get the tip of the log first: a hold that
-// begins after Limit then holds back nothing up to that tip.
+// Limit returns the last commit that is not held back. Get the tip of the log before calling Limit. A hold that is
+// added after the call then covers only commits beyond that tip.
 func (h *Holds) Limit() int64 {
 	h.mu.Lock()
 	defer h.mu.Unlock()

@@ -12,35 +12,36 @@ type Place struct {
 	Number int64
 }
 
-// IDs remembers the stream and number of the first use of an event id, for the events that were written last. Its size
-// is limited as on a real server, and the oldest ids are forgotten first. Only the writer uses it.
+// IDs is a cache of recently written event IDs. It maps each ID to the stream and number of its first use. As on a real
+// server, its size is limited and the oldest IDs are evicted first. Only the writer uses it.
 //
-// Every new event is looked up here, among some 100,000 ids, which do not fit into the processor's cache. A map would
-// need several memory accesses for each id. So IDs has a ring of the ids in their order, and a table with buckets of
-// the size of a cache line. Most lookups need only one bucket to see that an id is new. Forgotten ids stay in the table
-// until their slots are needed.
+// Every new event is looked up here, among some 100,000 IDs, which do not fit into the CPU cache. A map would need
+// several memory accesses per lookup. So IDs keeps its entries in a ring buffer, and indexes them in a hash table whose
+// buckets are one cache line each. Most lookups need only one bucket to see that an ID is new. Evicted IDs stay in the
+// table until their slots are reused.
 type IDs struct {
 	limit, size int
-	seed        maphash.Seed // random, because clients choose the ids and must not be able to make them collide
+	seed        maphash.Seed // random, so that clients cannot choose IDs that collide
 
-	ring        []remembered // the id with the sequence number n is at n modulo the length, which is a power of two
-	oldest, end uint32       // sequence numbers: ids from oldest up to, but not including, end are remembered
+	ring        []remembered // sequence number n is at index n % len(ring); the length is a power of two
+	oldest, end uint32       // the cached entries have the sequence numbers in [oldest, end)
 
-	buckets    []bucket // a quarter of the length of ring
-	prefetched uint64   // keeps the compiler from removing Prefetch
+	buckets    []bucket // the hash table, with one bucket for every four entries of the ring
+	prefetched uint64   // stores what Prefetch loads, so that the compiler does not optimize the load away
 
-	// missed is the last id that was not found. Most often it is added next.
+	// missed is the last ID that Find did not find. That ID is usually added next, and Add can then skip the lookup.
 	missed struct {
 		id   uuid.UUID
-		hash uint32 // 0 if there is none
+		hash uint32 // 0 if no miss is recorded
 	}
 }
 
-// bucket has the ids whose hashes end with its index, and overflow from the buckets before it.
+// bucket is one cache line of the hash table of event IDs. An ID whose bucket is full goes into the next bucket that
+// has a free slot.
 type bucket struct {
-	slots [7]uint64 // 0, or a hash and a sequence number; a slot is free if its id is not remembered any more
-	// overflow is the last id, in the form of a slot, that found no free slot here. While it is remembered, lookups
-	// have to continue with the next bucket.
+	slots [7]uint64 // each is 0, or packs an ID's hash and sequence number; evicting the ID frees the slot
+	// overflow is the slot value of the last ID that did not fit into this bucket. Until that ID is evicted, lookups
+	// must also search the next bucket.
 	overflow uint64
 }
 
@@ -49,27 +50,27 @@ type remembered struct {
 	Place
 }
 
-// idOverhead is the size of an id, beside two bytes for each character of the name of its stream.
+// idOverhead is how many bytes each cached ID counts toward the size limit, in addition to its stream name.
 const idOverhead = 28
 
 // IDsLimit is the limit of a real server, 8 MiB.
 const IDsLimit = 8 << 20
 
-// NewIDs returns an empty memory with a limit in bytes.
+// NewIDs returns an empty cache whose size is limited to limit bytes.
 func NewIDs(limit int) *IDs {
 	m := &IDs{limit: limit, seed: maphash.MakeSeed()}
 	m.resize(64)
 	return m
 }
 
-// Len returns how many ids are remembered.
+// Len returns the number of cached IDs.
 func (m *IDs) Len() int { return int(m.end - m.oldest) }
 
-// Prefetch loads the bucket of an id into the processor's cache. Calling it for many ids takes little longer than for
-// one, while each Find would wait for the memory.
+// Prefetch loads the bucket of an ID into the CPU cache. Prefetching many IDs takes little longer than prefetching one,
+// whereas each Find would wait for main memory.
 func (m *IDs) Prefetch(id uuid.UUID) { m.prefetched = m.bucket(m.hash(id)).overflow }
 
-// Find returns where an id was used first.
+// Find returns the stream and number of the first event that used an ID.
 func (m *IDs) Find(id uuid.UUID) (Place, bool) {
 	hash := m.hash(id)
 	if r := m.lookup(id, hash); r != nil {
@@ -79,7 +80,7 @@ func (m *IDs) Find(id uuid.UUID) (Place, bool) {
 	return Place{}, false
 }
 
-// Add remembers the place of an id, unless the id is known.
+// Add records the stream and number of an event, unless its ID is already cached.
 func (m *IDs) Add(id uuid.UUID, p Place) {
 	hash := m.missed.hash
 	if hash == 0 || m.missed.id != id {
@@ -89,6 +90,7 @@ func (m *IDs) Add(id uuid.UUID, p Place) {
 		}
 	}
 	m.missed.hash = 0
+
 	if m.Len() == len(m.ring) {
 		m.resize(2 * len(m.ring))
 	}
@@ -96,6 +98,7 @@ func (m *IDs) Add(id uuid.UUID, p Place) {
 	m.fill(slot(hash, m.end))
 	m.end++
 	m.size += cost(p)
+
 	for m.size > m.limit {
 		r := m.at(m.oldest)
 		m.size -= cost(r.Place)
@@ -107,22 +110,23 @@ func (m *IDs) Add(id uuid.UUID, p Place) {
 // Mark returns the current state, for TakeBack.
 func (m *IDs) Mark() uint32 { return m.end }
 
-// TakeBack forgets the ids that were added after a mark, because their events were not stored. Older ids that were
-// forgotten meanwhile do not come back.
+// TakeBack removes the IDs that were added after a mark, because their events were not stored. It does not restore
+// older IDs that were evicted in the meantime.
 func (m *IDs) TakeBack(mark uint32) {
 	if m.missed.hash = 0; m.end == mark {
 		return
 	}
+
 	for m.end != mark && m.Len() > 0 {
 		m.end--
 		r := m.at(m.end)
 		m.size -= cost(r.Place)
 		*r = remembered{}
 	}
-	m.resize(len(m.ring)) // builds the table again without them
+	m.resize(len(m.ring)) // rebuild the hash table without the removed IDs
 }
 
-// occupied is set in every hash, so that a used slot is never 0.
+// occupied is a bit that is set in every hash, so that 0 can stand for an empty slot.
 const occupied = 1 << 31
 
 func (m *IDs) hash(id uuid.UUID) uint32 { return uint32(maphash.Bytes(m.seed, id[:])) | occupied }
@@ -133,10 +137,10 @@ func (m *IDs) at(sequence uint32) *remembered { return &m.ring[sequence&uint32(l
 
 func (m *IDs) bucket(i uint32) *bucket { return &m.buckets[i&uint32(len(m.buckets)-1)] }
 
-// live reports whether the id in a slot is remembered.
+// live reports whether a slot refers to an ID that is still cached. It allows for sequence numbers that wrap around.
 func (m *IDs) live(slot uint64) bool { return slot != 0 && uint32(slot)-m.oldest < m.end-m.oldest }
 
-// lookup returns the entry of an id, nil if it is not remembered.
+// lookup returns the cache entry for id, or nil if there is none.
 func (m *IDs) lookup(id uuid.UUID, hash uint32) *remembered {
 	for i := hash; ; i++ {
 		b := m.bucket(i)
@@ -153,7 +157,7 @@ func (m *IDs) lookup(id uuid.UUID, hash uint32) *remembered {
 	}
 }
 
-// fill puts s into the first free slot, beginning with its bucket.
+// fill inserts the slot value s into the hash table. It uses the first free slot, starting at the bucket for s's hash.
 func (m *IDs) fill(s uint64) {
 	for i := uint32(s >> 32); ; i++ {
 		b := m.bucket(i)
@@ -167,14 +171,16 @@ func (m *IDs) fill(s uint64) {
 	}
 }
 
-// resize makes room for n ids. n is a power of two.
+// resize rebuilds the ring and the hash table with capacity for n IDs. n must be a power of two.
 func (m *IDs) resize(n int) {
 	old := *m
 	m.ring = make([]remembered, n)
 	m.buckets = make([]bucket, n/4)
+
 	for sequence := m.oldest; sequence != m.end; sequence++ {
 		*m.at(sequence) = *old.at(sequence)
 	}
+
 	for i := range old.buckets {
 		for _, s := range &old.buckets[i].slots {
 			if m.live(s) {

@@ -15,27 +15,27 @@ import (
 // It has no locks. The writer fills a slot that no reader looks at yet, and then publishes the new length. Readers
 // ignore records after the position that they read at, so the records of a commit appear together.
 type Memory struct {
-	streams sync.Map // from names to *stream
+	streams sync.Map // maps each stream name to its *stream
 	log     list
 	tip     atomic.Pointer[Tip]
 
-	// Only the writer uses these.
+	// Only the writer uses the following fields.
 	staged Tip
-	last   Position // of the last staged record
-	block  []Record // memory for the next records, allocated together
-	recent *stream  // the last stream that was looked up: a write needs its stream several times
+	last   Position // the position of the last staged record
+	block  []Record // preallocated memory for the next records
+	recent *stream  // caches the last lookup, because a write looks up its stream several times
 }
 
 var errNoWayBack = errors.New("staged records in memory cannot be rolled back")
 
-// blockSize is how many records are allocated together.
+// blockSize is how many records are allocated at once, to save allocations. Such a group is called a slab.
 const blockSize = 128
 
-// stream has the events of a stream in the order of their numbers. A tombstone is the last one.
+// stream holds the events of one stream, ordered by event number. A tombstone, if any, comes last.
 type stream struct {
 	name   string
 	events list
-	meta   atomic.Pointer[stream]
+	meta   atomic.Pointer[stream] // the stream's metastream, or nil if it has none
 }
 
 // NewMemory returns an empty store, whose first record will have the position start.
@@ -58,6 +58,7 @@ func (m *Memory) Head(name string, at int64) (Head, error) {
 	if s == nil {
 		return Head{Last: -1, Meta: -1}, nil
 	}
+
 	h := Head{Meta: -1}
 	h.Last, h.Tombstoned = s.last(at)
 	if meta := s.meta.Load(); meta != nil {
@@ -109,10 +110,12 @@ func (m *Memory) Stage(end int64, records ...Record) error {
 	return nil
 }
 
+// stage checks that r is in order, and adds a copy of it to the log and, if it is an event, to its stream.
 func (m *Memory) stage(r *Record) error {
 	if !m.last.Before(r.Position()) || r.Prepare > r.Commit {
 		return fmt.Errorf("%w: position %v after %v", ErrOrder, r.Position(), m.last)
 	}
+
 	var s *stream
 	if r.Kind == Event {
 		s = m.findOrAdd(r.Stream)
@@ -121,12 +124,14 @@ func (m *Memory) stage(r *Record) error {
 			return fmt.Errorf("%w: number %d after %d", ErrOrder, r.Number, last)
 		}
 	}
+
 	if len(m.block) == 0 {
 		m.block = make([]Record, blockSize)
 	}
 	stored := &m.block[0]
 	m.block = m.block[1:]
 	*stored = *r
+
 	if s != nil {
 		stored.Stream = s.name
 		s.events.add(stored)
@@ -152,7 +157,8 @@ func (m *Memory) Staged() Tip { return m.staged }
 // CommitTo commits what is staged up to a tip that Staged has returned. Only the writer may call it.
 func (m *Memory) CommitTo(tip Tip) { m.tip.Store(&tip) }
 
-// Rollback implements Store. It has nothing to do, because only records in a wrong order fail.
+// Rollback implements Store. Memory cannot remove staged records, so Rollback fails if there are any. This is
+// acceptable because staging and committing fail only for records that are out of order.
 func (m *Memory) Rollback() error {
 	if tip := m.Tip(); m.staged != tip || m.last.Commit >= tip.End {
 		return errNoWayBack
@@ -171,11 +177,13 @@ func (m *Memory) find(name string) *stream {
 	return s.(*stream)
 }
 
-// findAgain is find for the writer. It remembers the last stream.
+// findAgain returns the named stream, or nil if it does not exist. Only the writer may call it, because it caches the
+// last result without a lock.
 func (m *Memory) findAgain(name string) *stream {
 	if m.recent != nil && m.recent.name == name {
 		return m.recent
 	}
+
 	s := m.find(name)
 	if s != nil {
 		m.recent = s
@@ -183,14 +191,16 @@ func (m *Memory) findAgain(name string) *stream {
 	return s
 }
 
-// findOrAdd returns a stream for the writer, and creates it if necessary. A metastream belongs to the entry of its
-// stream.
+// findOrAdd returns the named stream, and creates it if necessary. Only the writer may call it.
 func (m *Memory) findOrAdd(name string) *stream {
 	if s := m.findAgain(name); s != nil {
 		return s
 	}
+
 	s := &stream{name: strings.Clone(name)}
 	m.streams.Store(s.name, s)
+
+	// Link a stream to its metastream, so that Head finds both with one lookup.
 	if of, ok := strings.CutPrefix(s.name, MetastreamPrefix); ok {
 		m.findOrAdd(of).meta.Store(s)
 	} else if meta := m.find(MetastreamPrefix + s.name); meta != nil {
@@ -199,6 +209,7 @@ func (m *Memory) findOrAdd(name string) *stream {
 	return s
 }
 
+// last returns the stream's last event number as of position at, or -1 if it had no events. A tombstone does not count.
 func (s *stream) last(at int64) (number int64, tombstoned bool) {
 	events := s.events.upTo(at)
 	if n := events.n; n > 0 && events.at(n-1).Number == DeletedNumber {
@@ -210,20 +221,20 @@ func (s *stream) last(at int64) (number int64, tombstoned bool) {
 	return events.at(events.n - 1).Number, tombstoned
 }
 
-// list is a growing list of records with one writer and any number of readers. It grows by chunks, so that records are
-// never copied.
+// list is an append-only list of records for one writer and any number of readers. It grows by adding chunks, so that
+// existing records are never copied.
 type list struct{ entries atomic.Pointer[entries] }
 
-// entries are the records of a list. They are replaced when a chunk is added and by a scavenge.
+// entries is the content of a list. Adding a chunk or applying a scavenge atomically replaces it with a new value.
 type entries struct {
 	length atomic.Int64
 	chunks [][]*Record
-	// scavenged is the position as of which records were removed. Readers of an older position see the list as of this
-	// position, because records that they would have seen may be missing.
+	// scavenged is the position up to which a scavenge has removed records. A read at an older position is moved up to
+	// this one, because the records that it should see may be gone.
 	scavenged int64
 }
 
-// The chunks have room for 1, 2, 4 and more records, up to largestChunk. All later chunks have that length too.
+// Chunks double in size (1, 2, 4, ...) until they hold largestChunk records, so that short lists use little memory.
 const (
 	chunkDoublings = 10
 	largestChunk   = 1 << chunkDoublings
@@ -246,22 +257,25 @@ func (l *list) add(r *Record) {
 	}
 }
 
-// withRecord returns entries with one more record. The result is e itself if there is room.
+// withRecord appends r. It returns e itself if the last chunk has capacity left, and otherwise a new value with one
+// more chunk.
 func (e *entries) withRecord(r *Record) *entries {
 	if e == nil {
 		e = &entries{scavenged: -1}
 	}
+
 	n := e.length.Load()
 	chunk, i := chunkOf(int(n))
 	if chunk == len(e.chunks) {
 		e = &entries{chunks: append(e.chunks, make([]*Record, 1<<min(chunk, chunkDoublings))), scavenged: e.scavenged}
 	}
+
 	e.chunks[chunk][i] = r
 	e.length.Store(n + 1)
 	return e
 }
 
-// records are the first n records of a list.
+// records is a snapshot of the first n records of a list.
 type records struct {
 	chunks [][]*Record
 	n      int
@@ -272,7 +286,7 @@ func (r records) at(i int) *Record {
 	return r.chunks[chunk][index]
 }
 
-// all returns the records, and the position as of which they were scavenged.
+// all returns every record in the list, and the position up to which the list has been scavenged.
 func (l *list) all() (records, int64) {
 	e := l.entries.Load()
 	if e == nil {
@@ -281,7 +295,8 @@ func (l *list) all() (records, int64) {
 	return records{e.chunks, int(e.length.Load())}, e.scavenged
 }
 
-// upTo returns the records whose Commit is not greater than at.
+// upTo returns the records that were committed at or before position at. If the list has been scavenged beyond at, the
+// position of the scavenge is the limit instead.
 func (l *list) upTo(at int64) records {
 	r, scavenged := l.all()
 	at = max(at, scavenged)
@@ -326,7 +341,7 @@ func (r records) indexOfNumber(number int64) int {
 	case r.n == 0 || number > r.at(r.n-1).Number:
 		return r.n
 	case number >= 0 && number < int64(r.n) && r.at(int(number)).Number == number:
-		return int(number)
+		return int(number) // the usual case: no earlier event was scavenged
 	}
 	return sort.Search(r.n, func(i int) bool { return r.at(i).Number >= number })
 }

@@ -18,14 +18,14 @@ import (
 	bolterrors "go.etcd.io/bbolt/errors"
 )
 
-// Salvaged says what Salvage has saved and lost.
+// Salvaged reports what Salvage has recovered and what is lost.
 type Salvaged struct {
 	Events int64    // the number of saved events
 	Damage []string // what is damaged; empty for a log without damage
 	Lost   []Gap    // lost events, as far as the index of streams can be read
 }
 
-// Gap has the numbers of consecutive events of a stream.
+// Gap is a range of consecutive events that are missing from a stream.
 type Gap struct {
 	Stream      string
 	First, Last int64
@@ -45,6 +45,7 @@ func Salvage(ctx context.Context, from, to string) (*Salvaged, error) {
 	case !errors.Is(err, fs.ErrNotExist):
 		return nil, fmt.Errorf("check directory %s: %w", to, err)
 	}
+
 	pages, unlock, err := lockPages(path)
 	if errors.Is(err, bolterrors.ErrTimeout) {
 		err = errInUse(from)
@@ -53,10 +54,12 @@ func Salvage(ctx context.Context, from, to string) (*Salvaged, error) {
 		return nil, err
 	}
 	defer unlock()
+
 	s := &salvage{ctx: ctx, pages: pages}
 	if err := s.findDamage(); err != nil {
 		return nil, err
 	}
+
 	if s.to, err = OpenDisk(to, 0); err != nil {
 		return nil, err
 	}
@@ -67,30 +70,31 @@ func Salvage(ctx context.Context, from, to string) (*Salvaged, error) {
 	if err = errors.Join(err, s.to.Close()); err != nil {
 		return nil, errors.Join(err, os.Remove(filepath.Join(to, DiskFile)))
 	}
+
 	return &s.Salvaged, s.findLost()
 }
 
-// salvage is one run of Salvage.
+// salvage holds the state of one call of Salvage.
 type salvage struct {
 	Salvaged
 	ctx   context.Context //nolint:containedctx // the functions that need it are called by a treeReader
 	pages *pageFile
 	to    *Disk
 
-	tip       Tip // of the old file
+	tip       Tip // the end of the log in the damaged file
 	scavenged int64
-	ahead     int64 // from there on, the file has events that were never finished; 0 if there are none
+	ahead     int64 // the position where an unfinished large append starts, or 0 if there is none
 
-	ranges []keyRange // where the index of the log is damaged
-	found  []element  // blocks from there, sorted
-	copied int        // how many of them are copied or skipped
-	bad    []keyRange // the damaged blocks, sorted
-	isBad  bool       // the last block was damaged, and the end of its range is not known yet
-	last   []byte     // the key of the last block that was not damaged
-	staged int        // bytes
+	ranges []keyRange // the key ranges in which the log's tree of pages is damaged
+	found  []element  // the blocks in damaged key ranges that a scan of the file has recovered, sorted by key
+	copied int        // how many of the recovered blocks have been copied or skipped
+	bad    []keyRange // the key ranges of blocks that failed their checksum, in order
+	isBad  bool       // the previous block was damaged, and no intact block has followed yet
+	last   []byte     // the key of the last intact block
+	staged int        // how many bytes have been copied since the last commit
 }
 
-// keyRange has the keys from low to high, without high. A nil high has no limit.
+// keyRange is the range of keys [low, high). A nil high means that there is no upper limit.
 type keyRange struct{ low, high []byte }
 
 func (r keyRange) has(key []byte) bool {
@@ -101,18 +105,23 @@ func contains(all []keyRange, key []byte) bool {
 	return slices.ContainsFunc(all, func(r keyRange) bool { return r.has(key) })
 }
 
-// findDamage finds the damaged parts of the index of the log, and the blocks that belong there.
+// findDamage finds the key ranges in which the log's tree of pages is damaged. It then scans the whole file for intact
+// blocks that belong in those ranges.
 func (s *salvage) findDamage() error {
 	if err := s.readState(); err != nil {
 		return err
 	}
+
+	// The scan skips free pages, but only if both meta pages are intact. Otherwise, we may be looking at the commit
+	// before the last, whose free list includes the pages with the newest events.
 	var free map[uint64]bool
 	if s.pages.metas == 2 {
 		free = s.pages.freePages()
-	} else { // the other meta page is that of the commit before, for which the pages of the last one are free
+	} else {
 		s.report(errors.New("a meta page is damaged, so the last events may be missing"))
 		s.ranges = append(s.ranges, keyRange{low: positionKey(Position{Commit: s.tip.End})})
 	}
+
 	t := treeReader{pageFile: s.pages, visit: func(*element) error { return s.ctx.Err() }}
 	t.lost = func(low, high []byte, err error) error {
 		s.ranges = append(s.ranges, keyRange{bytes.Clone(low), bytes.Clone(high)})
@@ -122,6 +131,8 @@ func (s *salvage) findDamage() error {
 	if err := t.bucket(bucketLog); err != nil || len(s.ranges) == 0 {
 		return err
 	}
+
+	// Scan every page after the two meta pages, because the tree no longer leads to all blocks.
 	for id := uint64(2); id < uint64(s.pages.size/s.pages.pageSize); id++ {
 		if err := s.ctx.Err(); err != nil {
 			return err
@@ -133,6 +144,7 @@ func (s *salvage) findDamage() error {
 		if err != nil {
 			continue
 		}
+
 		all, isLeaf, _ := elements(page)
 		for _, e := range all {
 			if _, err := openBlock(e.key, e.value); isLeaf && err == nil && contains(s.ranges, e.key) {
@@ -140,7 +152,9 @@ func (s *salvage) findDamage() error {
 			}
 		}
 	}
-	// Of several versions of a block, the shortest is the one after the last scavenge.
+
+	// The scan may find several versions of a block. Keep the shortest, because only a scavenge rewrites a block, and
+	// it makes the block shorter.
 	slices.SortFunc(s.found, func(a, b element) int {
 		if c := bytes.Compare(a.key, b.key); c != 0 {
 			return c
@@ -151,7 +165,7 @@ func (s *salvage) findDamage() error {
 	return nil
 }
 
-// freePages returns the free pages, none if their list cannot be read.
+// freePages returns the set of free page numbers. The set is empty if the file's free list cannot be read.
 func (p *pageFile) freePages() map[uint64]bool {
 	free := make(map[uint64]bool)
 	ids, _ := p.readFreeList()
@@ -161,6 +175,7 @@ func (p *pageFile) freePages() map[uint64]bool {
 	return free
 }
 
+// report adds err to the damage that is shown to the user, unless the same message is already listed.
 func (s *salvage) report(err error) {
 	text := strings.TrimPrefix(err.Error(), ErrDamaged.Error()+": ")
 	if !slices.Contains(s.Damage, text) {
@@ -168,7 +183,7 @@ func (s *salvage) report(err error) {
 	}
 }
 
-// copyAll copies the blocks, and writes the state.
+// copyAll copies every readable block to the new database in log order, and then writes that database's state.
 func (s *salvage) copyAll() error {
 	t := treeReader{pageFile: s.pages, lost: func(_, _ []byte, _ error) error { return nil }}
 	t.visit = func(e *element) error {
@@ -180,6 +195,7 @@ func (s *salvage) copyAll() error {
 	if err := t.bucket(bucketLog); err != nil {
 		return err
 	}
+
 	if err := s.copyFound(nil); err != nil {
 		return err
 	}
@@ -187,13 +203,14 @@ func (s *salvage) copyAll() error {
 	return s.writeState()
 }
 
-// copyFound copies the found blocks before a key, all of them for nil. It skips the block with this key.
+// copyFound copies the blocks that the file scan recovered and whose keys are less than the given key. A nil key copies
+// all remaining blocks.
 func (s *salvage) copyFound(before []byte) error {
 	for ; s.copied < len(s.found); s.copied++ {
 		e := s.found[s.copied]
 		if before != nil && bytes.Compare(e.key, before) >= 0 {
 			if bytes.Equal(e.key, before) {
-				s.copied++
+				s.copied++ // skip the duplicate, because the caller copies the block with this key
 			}
 			return nil
 		}
@@ -204,14 +221,17 @@ func (s *salvage) copyFound(before []byte) error {
 	return nil
 }
 
-// endBad is called with the first key after damaged blocks, and with nil at the end of the log.
+// endBad records and reports the preceding run of damaged blocks, if there is one. next is the key of the intact block
+// that ends the run, or nil at the end of the log.
 func (s *salvage) endBad(next []byte) {
 	if !s.isBad {
 		return
 	}
+
 	s.isBad = false
 	r := keyRange{low: append(bytes.Clone(s.last), 0), high: bytes.Clone(next)}
 	s.bad = append(s.bad, r)
+
 	where := "the records"
 	switch {
 	case s.last != nil && next != nil:
@@ -224,7 +244,7 @@ func (s *salvage) endBad(next []byte) {
 	s.report(errors.New(where + " have a checksum mismatch"))
 }
 
-// bytesPerCommit is how much Salvage writes in one transaction.
+// bytesPerCommit is roughly how many bytes Salvage writes in one transaction.
 const bytesPerCommit = 4 << 20
 
 // copyBlock copies the records of a block, unless the block is damaged.
@@ -235,25 +255,28 @@ func (s *salvage) copyBlock(key, value []byte) error {
 	if s.ahead > 0 && bytes.Compare(key, positionKey(Position{Commit: s.ahead})) >= 0 {
 		return nil
 	}
+
 	records, err := openBlock(key, value)
-	if err != nil { // the key may be damaged too
+	if err != nil { // do not use the key, which may be damaged too
 		s.isBad = true
 		return nil //nolint:nilerr // endBad reports it
 	}
 	s.endBad(key)
 	s.last = append(s.last[:0], key...)
+
 	for len(records) > 0 {
 		var one stored
 		if one, records, err = nextStored(records); err != nil {
 			s.report(err)
 			return nil
 		}
+
 		r := Record{
 			Kind: one.kind, Stream: string(one.name), Number: one.number, ID: uuid.UUID(one.id), Type: string(one.typ),
 			Commit: one.commit, Prepare: one.prepare, Created: one.created, Encoded: bytes.Clone(one.encoded),
 		}
 		switch err := s.to.Stage(r.Commit+1, r); {
-		case errors.Is(err, ErrOrder): // a block from the damaged part that belongs to a commit that never ended
+		case errors.Is(err, ErrOrder): // the scan recovered this block from a commit that never completed
 			s.report(err)
 			continue
 		case err != nil:
@@ -263,6 +286,7 @@ func (s *salvage) copyBlock(key, value []byte) error {
 			s.Events++
 		}
 	}
+
 	if s.staged += len(value); s.staged < bytesPerCommit {
 		return nil
 	}
@@ -270,7 +294,8 @@ func (s *salvage) copyBlock(key, value []byte) error {
 	return s.to.Commit()
 }
 
-// readState reads the end of the log and up to where it was scavenged.
+// readState reads what it can of the damaged file's state: the end of the log, the position of the last scavenge, and
+// the start of an unfinished append.
 func (s *salvage) readState() error {
 	s.tip, s.scavenged = Tip{Commit: -1}, -1
 	t := treeReader{pageFile: s.pages, lost: func(_, _ []byte, err error) error { s.report(err); return nil }}
@@ -289,10 +314,12 @@ func (s *salvage) readState() error {
 	return t.bucket(bucketState)
 }
 
-// writeState sets the end of the log, and up to where events may be missing.
+// writeState commits the end of the log to the new database, and records up to which position events may be missing.
 func (s *salvage) writeState() error {
 	d := s.to
-	if last := d.staged; s.tip.End < last.End { // it is not known; there may be positions without a record
+	// If the real end of the log is unknown, leave space for the largest possible record after the last one copied.
+	// Some positions may then have no record.
+	if last := d.staged; s.tip.End < last.End {
 		const largestRecord = 64 << 20
 		s.tip = Tip{Commit: last.Commit, End: last.End + largestRecord}
 	}
@@ -300,6 +327,8 @@ func (s *salvage) writeState() error {
 	if err := d.Commit(); err != nil {
 		return err
 	}
+
+	// Mark a damaged log as scavenged, so that readers accept the gaps that lost events leave in streams.
 	if len(s.Damage) > 0 {
 		s.scavenged = s.tip.Commit
 	}
@@ -307,18 +336,21 @@ func (s *salvage) writeState() error {
 	return d.update(func(tx *bbolt.Tx) error { return putScavenged(tx, s.scavenged) })
 }
 
-// findLost finds the lost events in the index of streams.
+// findLost lists the events that could not be recovered. It finds them by searching the stream index for entries that
+// point to lost blocks.
 func (s *salvage) findLost() error {
 	if len(s.Damage) == 0 {
 		return nil
 	}
-	gaps := make(map[uint64][]Gap) // by the id of the stream
+
+	gaps := make(map[uint64][]Gap) // keyed by the numeric stream ID
 	t := treeReader{pageFile: s.pages, lost: func(_, _ []byte, _ error) error { return nil }}
 	t.visit = func(e *element) error {
 		is, err := parseEntry(e.key, e.value)
 		if err != nil || !s.hasLost(positionKey(is.block)) {
 			return s.ctx.Err()
 		}
+
 		all := gaps[is.stream]
 		if n := len(all); n > 0 && all[n-1].Last+1 == is.first {
 			all[n-1].Last = is.last
@@ -330,6 +362,8 @@ func (s *salvage) findLost() error {
 	if err := t.bucket(bucketStreams); err != nil {
 		return err
 	}
+
+	// The index has only stream IDs, so look up the name of each stream that has lost events.
 	t.visit = func(e *element) error {
 		if len(e.value) != 8 || len(e.key) == 0 {
 			return nil
@@ -343,7 +377,7 @@ func (s *salvage) findLost() error {
 	return t.bucket(bucketNames)
 }
 
-// hasLost reports whether the block with a key is lost.
+// hasLost reports whether the block with this key could not be recovered, because it is corrupt or was not found.
 func (s *salvage) hasLost(key []byte) bool {
 	i := sort.Search(len(s.bad), func(i int) bool { return s.bad[i].high == nil || bytes.Compare(key, s.bad[i].high) < 0 })
 	if i < len(s.bad) && s.bad[i].has(key) {

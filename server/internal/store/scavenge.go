@@ -1,26 +1,26 @@
 package store
 
-// scavenged has the lists that will replace the current ones.
+// scavenged is a prepared scavenge of a Memory store. It holds new lists that leave out the removed records.
 type scavenged struct {
 	lists []replacement
 	at    int64
 }
 
-// replacement has the records that will replace the first records of a list.
+// replacement holds the new content for the part of a list that a scavenge has examined.
 type replacement struct {
 	list  *list
 	by    *entries
-	first int
+	first int // the index of the first record that the scavenge has not examined
 }
 
-// listsPerStep is how many lists are replaced in one step.
+// listsPerStep is how many lists one call of Apply replaces, so that the writer is not delayed for long.
 const listsPerStep = 256
 
-// Scavenge implements Store. Records that stay are copied out of blocks from which others are removed, because memory
-// is freed by block.
+// Scavenge implements Store.
 func (m *Memory) Scavenge(drop func(*Record) (bool, error)) (Scavenged, error) {
 	log := m.log.upTo(m.Tip().Commit)
 	found := search{moved: make(map[*Record]*Record), streams: make(map[*stream]struct{})}
+
 	kept := make([]*Record, 0, log.n)
 	block := make([]*Record, 0, blockSize)
 	for i := range log.n {
@@ -33,16 +33,19 @@ func (m *Memory) Scavenge(drop func(*Record) (bool, error)) (Scavenged, error) {
 		}
 		block = block[:0]
 	}
+
 	s := &scavenged{}
 	if len(found.moved) == 0 {
 		return s, nil
 	}
+
 	s.at = log.at(log.n - 1).Commit
 	replaced := &entries{scavenged: s.at}
 	for _, r := range kept {
 		replaced = replaced.withRecord(r)
 	}
 	s.lists = append(s.lists, replacement{&m.log, replaced, log.n})
+
 	for stream := range found.streams {
 		events := stream.events.upTo(s.at)
 		s.lists = append(s.lists, replacement{&stream.events, found.kept(events, s.at), events.n})
@@ -59,13 +62,13 @@ func (m *Memory) ScavengedTo() int64 {
 	return scavenged
 }
 
-// search has the records that are removed or copied.
+// search tracks which records an in-memory scavenge removes or copies, and which streams are affected.
 type search struct {
-	moved   map[*Record]*Record // nil for removed records
+	moved   map[*Record]*Record // maps a record to its copy, or to nil if the record is removed
 	streams map[*stream]struct{}
 }
 
-// block appends the remaining records of a block to kept.
+// block calls drop for each record of one slab, and appends the records that stay to kept.
 func (s *search) block(m *Memory, records, kept []*Record, drop func(*Record) (bool, error)) ([]*Record, error) {
 	first, size := len(kept), 0
 	for _, r := range records {
@@ -83,11 +86,14 @@ func (s *search) block(m *Memory, records, kept []*Record, drop func(*Record) (b
 	if len(kept)-first == len(records) {
 		return kept, nil
 	}
+
 	for _, r := range records {
 		if r.Kind == Event {
 			s.streams[m.find(r.Stream)] = struct{}{}
 		}
 	}
+
+	// Copy the surviving records. Otherwise they would keep the whole slab in memory, including the removed records.
 	copies := make([]Record, len(kept)-first)
 	encoded := make([]byte, 0, size)
 	for i, r := range kept[first:] {
@@ -102,7 +108,7 @@ func (s *search) block(m *Memory, records, kept []*Record, drop func(*Record) (b
 	return kept, nil
 }
 
-// kept returns the remaining records of a list.
+// kept builds a stream's new event list, without the removed events and pointing to the copies of moved events.
 func (s *search) kept(events records, at int64) *entries {
 	kept := &entries{scavenged: at}
 	for i := range events.n {
@@ -129,6 +135,7 @@ func (s *scavenged) Apply() (more bool, err error) {
 		}
 		l.list.entries.Store(e)
 	}
+
 	s.lists = s.lists[n:]
 	return len(s.lists) > 0, nil
 }

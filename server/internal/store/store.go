@@ -16,10 +16,11 @@ import (
 // DeletedNumber is the event number of a tombstone, which is the last record of a hard-deleted stream.
 const DeletedNumber int64 = math.MaxInt64
 
-// Staged is a position to read at. It includes records that are staged and not committed. Only the writer may use it.
+// Staged is a special read position that also shows records that are staged but not yet committed. Only the writer may
+// use it.
 const Staged int64 = math.MaxInt64
 
-// ErrOrder says that a staged record does not follow the last one of the log or of its stream.
+// ErrOrder means that a record's position or event number does not follow the previous record of its log or stream.
 var ErrOrder = errors.New("record out of order")
 
 // Kind is the kind of a record.
@@ -28,11 +29,11 @@ type Kind uint8
 const (
 	// Event is an event of a stream.
 	Event Kind = iota
-	// Void is the commit of a transaction without events. It only takes its position.
+	// Void is the commit of a transaction without events. It only occupies a position.
 	Void
 	// Pending is a part of a transaction, such as its start or an event, at the position where it was written. It does
-	// not move the end of the committed log. The commit adds the events as records of their own. The epoch record of a
-	// standalone server has this kind too.
+	// not advance Tip.Commit. Committing the transaction adds its events again, as Event records. The epoch record of a
+	// standalone server is also Pending.
 	Pending
 	// Blank is a write without events. It counts for the end of the log that reads report, but not for subscriptions.
 	Blank
@@ -42,11 +43,11 @@ const (
 type Record struct {
 	Kind    Kind
 	Stream  string
-	Number  int64 // from 0 without gaps, or DeletedNumber
+	Number  int64 // the event number: from 0 without gaps, or DeletedNumber
 	ID      uuid.UUID
 	Type    string
-	Commit  int64  // the position of its commit
-	Prepare int64  // its own position; it differs from Commit only for events of a transaction
+	Commit  int64  // the position of the commit that the record belongs to
+	Prepare int64  // the record's own position, which differs from Commit only for events of a transaction
 	Created int64  // in .NET ticks
 	Encoded []byte // the EventRecord message as clients get it; nil if the record is not an event
 }
@@ -82,11 +83,10 @@ type Head struct {
 	Meta       int64 // the last event number of the metastream, -1 if there is none
 }
 
-// Store is the log. Any goroutine may call the reading methods. The methods with this remark are for the writer only.
+// Store is the log. Any goroutine may call its methods, except where a method is marked as for the writer only.
 //
-// The argument at is the last Commit that the caller wants to see, usually from a Tip. The position before Tip.End
-// includes Pending records. A function that is passed to the store must not call methods of the writer. The records
-// that it gets stay valid.
+// The argument at is the highest Commit position that the caller wants to see, usually Tip.Commit. To see Pending
+// records too, pass Tip.End-1. A callback must not call the writer's methods. It may keep the records that it receives.
 type Store interface {
 	// Tip returns the end of the committed log.
 	Tip() Tip
@@ -95,7 +95,7 @@ type Store interface {
 	// Events calls yield for the events of a stream with the numbers first to last, until yield returns false. Missing
 	// numbers are skipped. A tombstone has the number DeletedNumber.
 	Events(stream string, first, last, at int64, yield func(*Record) bool) error
-	// EventsBackward is like Events, from last down to first.
+	// EventsBackward calls yield for the events of a stream from last down to first, until yield returns false.
 	EventsBackward(stream string, first, last, at int64, yield func(*Record) bool) error
 	// Log calls yield for the records from a position on, in the order of the log, until yield returns false.
 	Log(from Position, at int64, yield func(*Record) bool) error
@@ -107,31 +107,29 @@ type Store interface {
 	Stage(end int64, records ...Record) error
 	// Commit makes all staged records visible and durable. After an error, call Rollback. For the writer only.
 	Commit() error
-	// Rollback removes the staged records, also after an error of Stage or Commit. If it fails, nobody knows whether
-	// they were stored, and no more records can be staged. Committed records can still be read. For the writer only.
+	// Rollback removes the staged records, also after an error of Stage or Commit. If it fails, the records may or may
+	// not be stored, and no more can be staged. Committed records can still be read. For the writer only.
 	Rollback() error
-	// Scavenge calls drop for each committed record, in the order of the log, and collects those for which it returns
-	// true. It removes nothing; Scavenged.Apply does. An error of drop ends it. The last event of a stream without a
-	// tombstone has to stay, because the head of the stream depends on it. Only one Scavenge may run at a time, in any
-	// goroutine.
+	// Scavenge selects the records to remove, which Scavenged.Apply then does. It calls drop for each committed record
+	// in log order, and stops at the first error. drop must keep the last event of a stream without a tombstone,
+	// because the stream's head depends on that event. Any goroutine may call Scavenge, but only one at a time.
 	Scavenge(drop func(*Record) (bool, error)) (Scavenged, error)
 	// Compact reclaims the disk space of removed records and leaves none of their bytes in a file. It can take as long
-	// as copying the log, and gives up when stop is closed. No record is lost if it fails. Only the writer may call it.
+	// as copying the log, and aborts when stop is closed. No record is lost if it fails. For the writer only.
 	Compact(stop <-chan struct{}) error
-	// ScavengedTo returns the last Commit that the last applied Scavenge has examined, -1 if there was none. Positions
-	// up to there may have lost their records.
+	// ScavengedTo returns the Commit position up to which records may have been removed. That is the last Commit
+	// examined by the latest scavenge that had something to remove, or -1 if there was none.
 	ScavengedTo() int64
 	// Close releases the resources of the store. No other method may be called any more.
 	Close() error
 }
 
-// Scavenged has the records that a Scavenge will remove.
+// Scavenged holds the records that a Scavenge has selected for removal.
 type Scavenged interface {
-	// Apply removes some of the records, few enough not to delay the writer, and reports whether there are more. It
-	// does not have to be called until the end. An error leaves the records of this step as they were. For the writer
-	// only.
+	// Apply removes a batch of records, small enough not to delay the writer, and reports whether more remain. The
+	// caller may stop early. After an error, the records of the batch are still there. For the writer only.
 	Apply() (more bool, err error)
 }
 
-// MetastreamPrefix and the name of a stream are the name of its metastream.
+// MetastreamPrefix is put before the name of a stream to form the name of its metastream.
 const MetastreamPrefix = "$$"
