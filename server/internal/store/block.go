@@ -34,8 +34,8 @@ func checksum(key, records []byte) uint32 {
 	return crc32.Update(crc32.Checksum(key, castagnoli), castagnoli, records)
 }
 
-// stored is a record decoded from a block. Its byte slices point into the block's memory.
-type stored struct {
+// storedRecord is a record decoded from a block. Its byte slices point into the block's memory.
+type storedRecord struct {
 	kind                             Kind
 	stream                           uint64
 	number, commit, prepare, created int64
@@ -44,7 +44,7 @@ type stored struct {
 	raw                              []byte // the whole record as it is encoded in the block
 }
 
-func (s *stored) position() Position { return Position{s.commit, s.prepare} }
+func (s *storedRecord) position() Position { return Position{s.commit, s.prepare} }
 
 // appendStored encodes r in the format of a block and appends it to b. stream is the numeric ID of r's stream.
 func appendStored(b []byte, r *Record, stream uint64) []byte {
@@ -80,7 +80,7 @@ func openBlock(key, value []byte) ([]byte, error) {
 var errNoRecord = fmt.Errorf("%w: invalid record", ErrDamaged)
 
 // nextStored decodes the first record in records, and returns the bytes that follow it.
-func nextStored(records []byte) (s stored, rest []byte, err error) {
+func nextStored(records []byte) (s storedRecord, rest []byte, err error) {
 	if len(records) < recordFixed {
 		return s, nil, errNoRecord
 	}
@@ -97,16 +97,16 @@ func nextStored(records []byte) (s stored, rest []byte, err error) {
 
 	var ok1, ok2 bool
 	tail := s.raw[recordFixed:]
-	s.name, tail, ok1 = cutText(tail)
-	s.typ, s.encoded, ok2 = cutText(tail)
+	s.name, tail, ok1 = cutString(tail)
+	s.typ, s.encoded, ok2 = cutString(tail)
 	if !ok1 || !ok2 {
 		return s, nil, errNoRecord
 	}
 	return s, rest, nil
 }
 
-// cutText splits a length-prefixed string off the front of b.
-func cutText(b []byte) (text, rest []byte, ok bool) {
+// cutString splits a length-prefixed string off the front of b.
+func cutString(b []byte) (text, rest []byte, ok bool) {
 	n, size := binary.Uvarint(b)
 	if size <= 0 || n > uint64(len(b)-size) {
 		return nil, nil, false
@@ -114,30 +114,30 @@ func cutText(b []byte) (text, rest []byte, ok bool) {
 	return b[size : size+int(n)], b[size+int(n):], true
 }
 
-// entry is an entry of the stream index. It points to the block that holds a stream's events numbered first to last,
-// minus any that were scavenged. A tombstone always gets a separate entry.
-type entry struct {
+// indexEntry is an entry of the stream index. It points to the block that holds a stream's events numbered first to
+// last, minus any that were scavenged. A tombstone always gets a separate entry.
+type indexEntry struct {
 	stream      uint64
 	first, last int64
 	commit      int64    // the commit position of the entry's last event
 	block       Position // the key of the block
 }
 
-func (e *entry) key() []byte { return entryKey(e.stream, e.first) }
+func (e *indexEntry) key() []byte { return entryKey(e.stream, e.first) }
 
 func entryKey(stream uint64, number int64) []byte {
 	b := binary.BigEndian.AppendUint64(make([]byte, 0, entryKeySize), stream)
 	return binary.BigEndian.AppendUint64(b, uint64(number))
 }
 
-func (e *entry) value() []byte {
+func (e *indexEntry) value() []byte {
 	b := append(make([]byte, 0, entryValueSize), positionKey(e.block)...)
 	b = binary.BigEndian.AppendUint64(b, uint64(e.last))
 	return binary.BigEndian.AppendUint64(b, uint64(e.commit))
 }
 
 // parseEntry decodes an entry of the stream index from its key and value.
-func parseEntry(key, value []byte) (e entry, err error) {
+func parseEntry(key, value []byte) (e indexEntry, err error) {
 	if len(key) != entryKeySize || len(value) != entryValueSize {
 		return e, fmt.Errorf("%w: invalid entry %x in the stream index", ErrDamaged, key)
 	}
@@ -175,10 +175,10 @@ func nameKey(name string) []byte {
 type blockWriter struct {
 	log, streams, names *bbolt.Bucket
 
-	buf   []byte
-	start int             // the offset in buf at which the current block starts
-	first Position        // the key of the current block
-	of    []*stagedStream // the streams that have events in the current block
+	buf         []byte
+	start       int             // the offset in buf at which the current block starts
+	first       Position        // the key of the current block
+	openStreams []*stagedStream // the streams that have events in the current block
 }
 
 // newBlockWriter returns a blockWriter that writes to tx and reuses buf as its encoding buffer.
@@ -199,12 +199,12 @@ func (w *blockWriter) add(r stagedRecord) error {
 
 	id := uint64(0)
 	if s := r.stream; s != nil {
-		if err := w.identify(s, r.Stream); err != nil {
+		if err := w.assignID(s, r.Stream); err != nil {
 			return err
 		}
 		id = s.head.id
 
-		e := entry{stream: id, first: r.Number, last: r.Number, commit: r.Commit, block: w.first}
+		e := indexEntry{stream: id, first: r.Number, last: r.Number, commit: r.Commit, block: w.first}
 		switch {
 		case r.Number == DeletedNumber:
 			if err := w.streams.Put(e.key(), e.value()); err != nil {
@@ -214,7 +214,7 @@ func (w *blockWriter) add(r stagedRecord) error {
 			s.entry.last, s.entry.commit = e.last, e.commit
 		default:
 			s.entry, s.open = e, true
-			w.of = append(w.of, s)
+			w.openStreams = append(w.openStreams, s)
 		}
 	}
 
@@ -224,8 +224,8 @@ func (w *blockWriter) add(r stagedRecord) error {
 	return nil
 }
 
-// identify assigns a numeric ID to a stream that has none yet, and stores the ID under the stream's name.
-func (w *blockWriter) identify(s *stagedStream, name string) (err error) {
+// assignID assigns a numeric ID to a stream that has none yet, and stores the ID under the stream's name.
+func (w *blockWriter) assignID(s *stagedStream, name string) (err error) {
 	if s.head.id != 0 {
 		return nil
 	}
@@ -247,13 +247,13 @@ func (w *blockWriter) flush() error {
 		return err
 	}
 
-	for _, s := range w.of {
+	for _, s := range w.openStreams {
 		if err := w.streams.Put(s.entry.key(), s.entry.value()); err != nil {
 			return err
 		}
 		s.open = false
 	}
-	w.of = w.of[:0]
+	w.openStreams = w.openStreams[:0]
 	return nil
 }
 
@@ -277,9 +277,9 @@ func lastUpTo(c *bbolt.Cursor, key []byte) (k, v []byte) {
 	}
 }
 
-// records adds copies of the found records to the page, so that they stay valid after the transaction ends. The copies
-// share one allocation for their encoded events.
-func (p *page) records(found []stored, backward bool) {
+// addCopies adds copies of the found records to the page, so that they stay valid after the transaction ends. The
+// copies share one allocation for their encoded events.
+func (p *page) addCopies(found []storedRecord, backward bool) {
 	if backward {
 		slices.Reverse(found)
 	}
@@ -288,10 +288,10 @@ func (p *page) records(found []stored, backward bool) {
 	for i := range found {
 		size += len(found[i].encoded)
 	}
-	made, buf := p.allocate(len(found), size)
+	copies, buf := p.allocate(len(found), size)
 
 	for i := range found {
-		s, r := &found[i], &made[i]
+		s, r := &found[i], &copies[i]
 		*r = Record{Kind: s.kind, Number: s.number, Commit: s.commit, Prepare: s.prepare, Created: s.created}
 		copy(r.ID[:], s.id)
 		r.Stream, p.name = reuseString(p.name, s.name)
@@ -312,16 +312,16 @@ func (p *page) allocate(n, size int) ([]Record, []byte) {
 		return make([]Record, n), make([]byte, 0, size)
 	}
 
-	if cap(p.made)-len(p.made) < n {
-		p.made = make([]Record, 0, max(n, 2*cap(p.made)))
+	if cap(p.recordBuf)-len(p.recordBuf) < n {
+		p.recordBuf = make([]Record, 0, max(n, 2*cap(p.recordBuf)))
 	}
 	if cap(p.buf)-len(p.buf) < size {
 		p.buf = make([]byte, 0, max(size, 2*cap(p.buf)))
 	}
 
-	made, buf := p.made[len(p.made):len(p.made)+n], p.buf[len(p.buf):len(p.buf):len(p.buf)+size]
-	p.made, p.buf = p.made[:len(p.made)+n], p.buf[:len(p.buf)+size]
-	return made, buf
+	copies, buf := p.recordBuf[len(p.recordBuf):len(p.recordBuf)+n], p.buf[len(p.buf):len(p.buf):len(p.buf)+size]
+	p.recordBuf, p.buf = p.recordBuf[:len(p.recordBuf)+n], p.buf[:len(p.buf)+size]
+	return copies, buf
 }
 
 // reuseString converts text to a string, and avoids the allocation if text equals last. Consecutive records often have

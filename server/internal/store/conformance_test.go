@@ -28,9 +28,9 @@ func TestDisk(t *testing.T) {
 	Conformance(t, testenv.ByLane(25, 60), func(tb testing.TB) store.Store { tb.Helper(); return openDisk(tb, tb.TempDir()) })
 }
 
-func openDisk(tb testing.TB, folder string) *store.Disk {
+func openDisk(tb testing.TB, dir string) *store.Disk {
 	tb.Helper()
-	d, err := store.OpenDisk(folder, 100)
+	d, err := store.OpenDisk(dir, 100)
 	require.NoError(tb, err)
 	return d
 }
@@ -44,7 +44,7 @@ func Conformance(t *testing.T, commits int, open func(testing.TB) store.Store) {
 		"records appear with the commit":  testCommit,
 		"a stream is read by numbers":     testStream,
 		"the log is read by positions":    testLog,
-		"a reader sees one moment":        testMoment,
+		"a reader sees one moment":        testSnapshot,
 		"a tombstone ends a stream":       testTombstone,
 		"metastreams belong to a stream":  testMetastream,
 		"a void record is in no stream":   testVoid,
@@ -218,7 +218,7 @@ func testLog(t *testing.T, l *log) {
 	require.Empty(t, l.backward(100, at))
 }
 
-func testMoment(t *testing.T, l *log) {
+func testSnapshot(t *testing.T, l *log) {
 	t.Helper()
 	l.stage("a", 0)
 	l.stage("$$a", 0)

@@ -40,20 +40,20 @@ type Disk struct {
 
 	tip       atomic.Pointer[Tip]
 	scavenged atomic.Int64
-	heads     heads
+	heads     headCache
 
 	// Only the writer uses the following fields.
-	staged  Tip
-	last    Position // the position of the last staged record
-	order   []stagedRecord
-	streams map[headName]*stagedStream // the streams with staged records
-	room    []Record                   // preallocated memory for the next records
-	buf     []byte                     // reused by each commit to encode its blocks
-	free    freeList
-	ahead   ahead
-	// salvages allows gaps in the event numbers of a stream. Salvage sets it, because it skips unreadable events.
-	salvages bool
-	fatal    error // once set, every write fails with this error
+	staged        Tip
+	last          Position // the position of the last staged record
+	stagedRecords []stagedRecord
+	streams       map[headName]*stagedStream // the streams with staged records
+	slab          []Record                   // preallocated memory for the next records
+	buf           []byte                     // reused by each commit to encode its blocks
+	free          freeList
+	ahead         ahead
+	// allowGaps allows gaps in the event numbers of a stream. Salvage sets it, because it skips unreadable events.
+	allowGaps bool
+	fatal     error // once set, every write fails with this error
 }
 
 type stagedRecord struct {
@@ -65,8 +65,8 @@ type stagedRecord struct {
 type stagedStream struct {
 	head    head
 	records []*Record
-	entry   entry // the stream's index entry for the block that is being written
-	open    bool  // entry has been started, but is not written to the index yet
+	entry   indexEntry // the stream's index entry for the block that is being written
+	open    bool       // entry has been started, but is not written to the index yet
 }
 
 // Tip implements Store.
@@ -124,24 +124,24 @@ func (d *Disk) stage(r *Record) error {
 		if s, err = d.stagedStream(r.Stream); err != nil {
 			return err
 		}
-		follows := r.Number == s.head.last+1 || (d.salvages && r.Number > s.head.last)
+		follows := r.Number == s.head.last+1 || (d.allowGaps && r.Number > s.head.last)
 		if s.head.tombstoned || (r.Number != DeletedNumber && !follows) {
 			return fmt.Errorf("%w: number %d after %d", ErrOrder, r.Number, s.head.last)
 		}
 		s.head.addEvent(r)
 	}
 
-	if len(d.room) == 0 {
-		d.room = make([]Record, blockSize)
+	if len(d.slab) == 0 {
+		d.slab = make([]Record, slabSize)
 	}
-	stored := &d.room[0]
-	d.room = d.room[1:]
+	stored := &d.slab[0]
+	d.slab = d.slab[1:]
 	*stored = *r
 
 	if s != nil {
 		s.records = append(s.records, stored)
 	}
-	d.order = append(d.order, stagedRecord{stored, s})
+	d.stagedRecords = append(d.stagedRecords, stagedRecord{stored, s})
 	d.last = r.Position()
 	if r.Kind != Pending {
 		d.staged.Commit = r.Commit
@@ -170,7 +170,7 @@ func (d *Disk) Commit() error {
 	if d.fatal != nil {
 		return d.fatal
 	}
-	if len(d.order) == 0 && d.staged == d.Tip() {
+	if len(d.stagedRecords) == 0 && d.staged == d.Tip() {
 		return nil
 	}
 
@@ -195,21 +195,22 @@ func (d *Disk) Rollback() error {
 
 // clearStaged discards the staged records, and frees the encoding buffer if it has grown too large.
 func (d *Disk) clearStaged() {
-	clear(d.order)
-	d.order = d.order[:0]
+	clear(d.stagedRecords)
+	d.stagedRecords = d.stagedRecords[:0]
 	clear(d.streams)
-	if cap(d.buf) > maxKept {
+	if cap(d.buf) > maxReusedBytes {
 		d.buf = nil
 	}
 }
 
-// maxKept is the size of the largest buffer that is kept for reuse. Larger buffers are left to the garbage collector.
-const maxKept = 1 << 20
+// maxReusedBytes is the size of the largest buffer that is kept for reuse. Larger buffers are left to the garbage
+// collector.
+const maxReusedBytes = 1 << 20
 
 // write stores the staged records and the new end of the log in tx.
 func (d *Disk) write(tx *bbolt.Tx) error {
 	w := newBlockWriter(tx, d.buf)
-	for _, r := range d.order {
+	for _, r := range d.stagedRecords {
 		if err := w.add(r); err != nil {
 			return err
 		}
@@ -231,7 +232,7 @@ func (d *Disk) update(change func(*bbolt.Tx) error) error {
 
 	id := 0
 	err := catchPanics(func() error {
-		if err := d.file.confirm(d.db); err != nil {
+		if err := d.file.syncMeta(d.db); err != nil {
 			return err
 		}
 
@@ -264,7 +265,7 @@ func (d *Disk) update(change func(*bbolt.Tx) error) error {
 	})
 
 	if errors.Is(err, ErrDamaged) {
-		err = d.explained(err)
+		err = d.explainDamage(err)
 	} else {
 		err = fmt.Errorf("write %s: %w", d.path, err)
 	}

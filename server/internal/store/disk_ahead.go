@@ -89,7 +89,7 @@ func (d *Disk) WriteAhead(records []Record) error {
 // FinishAhead implements AheadWriter.
 func (d *Disk) FinishAhead(end int64) error {
 	a := &d.ahead
-	if a.stream == nil || len(d.order) > 0 {
+	if a.stream == nil || len(d.stagedRecords) > 0 {
 		return errors.New("there are no events to make visible, or others are staged")
 	}
 
@@ -186,9 +186,9 @@ func deleteAll(from *bbolt.Bucket, keys [][]byte) error {
 	return nil
 }
 
-// aheadIn returns the unfinished large append that is recorded in the file, if any. A file has one if the server
+// readAheadState returns the unfinished large append that is recorded in the file, if any. A file has one if the server
 // crashed, or the file was backed up, in the middle of the append.
-func aheadIn(state *bbolt.Bucket) (a ahead, err error) {
+func readAheadState(state *bbolt.Bucket) (a ahead, err error) {
 	v := state.Get(keyAhead)
 	if v == nil {
 		return a, nil

@@ -24,9 +24,9 @@ type aheadRun struct {
 	end    int64
 }
 
-func newAheadRun(t *testing.T, folder string) *aheadRun {
+func newAheadRun(t *testing.T, dir string) *aheadRun {
 	t.Helper()
-	return &aheadRun{t: t, disk: openDisk(t, folder), memory: store.NewMemory(100), stream: "large"}
+	return &aheadRun{t: t, disk: openDisk(t, dir), memory: store.NewMemory(100), stream: "large"}
 }
 
 // portion writes the next n events. They have so many bytes that a portion has several blocks.
@@ -82,8 +82,8 @@ func (a *aheadRun) same() {
 // have events already.
 func TestEventsWrittenAheadAppearTogether(t *testing.T) {
 	t.Parallel()
-	folder := t.TempDir()
-	a := newAheadRun(t, folder)
+	dir := t.TempDir()
+	a := newAheadRun(t, dir)
 	for range 3 {
 		a.other()
 		for range 3 {
@@ -97,7 +97,7 @@ func TestEventsWrittenAheadAppearTogether(t *testing.T) {
 	}
 	a.other()
 	require.NoError(t, a.disk.Close())
-	a.disk = openDisk(t, folder)
+	a.disk = openDisk(t, dir)
 	a.same()
 	require.NoError(t, a.disk.Close())
 }
@@ -107,7 +107,7 @@ func TestEventsWrittenAheadCanBeDropped(t *testing.T) {
 	t.Parallel()
 	full := func(func() error) error { return errors.New("the disk is full") }
 	works := func(commit func() error) error { return commit() }
-	tests := map[string]func(a *aheadRun, folder string){
+	tests := map[string]func(a *aheadRun, dir string){
 		"dropped": func(a *aheadRun, _ string) { a.disk.DropAhead() },
 		"dropped later": func(a *aheadRun, _ string) {
 			a.disk.Committing(full)
@@ -117,28 +117,28 @@ func TestEventsWrittenAheadCanBeDropped(t *testing.T) {
 			a.disk.Committing(works)
 			require.NoError(a.t, a.disk.Rollback())
 		},
-		"crashed": func(a *aheadRun, folder string) {
+		"crashed": func(a *aheadRun, dir string) {
 			var b bytes.Buffer
 			require.NoError(a.t, a.disk.Backup(func(int64) io.Writer { return &b }))
 			require.NoError(a.t, a.disk.Close())
-			require.NoError(a.t, os.WriteFile(filepath.Join(folder, store.DiskFile), b.Bytes(), 0o600))
+			require.NoError(a.t, os.WriteFile(filepath.Join(dir, store.DiskFile), b.Bytes(), 0o600))
 			_, events, err := salvaged(a.t, b.Bytes())
 			require.NoError(a.t, err)
 			require.NotContains(a.t, events, "40@large")
-			a.disk = openDisk(a.t, folder)
+			a.disk = openDisk(a.t, dir)
 		},
 	}
 	for name, end := range tests {
 		t.Run(name, func(t *testing.T) {
-			folder := t.TempDir()
-			a := newAheadRun(t, folder)
+			dir := t.TempDir()
+			a := newAheadRun(t, dir)
 			a.portion(20)
 			a.finish()
 			a.portion(20)
 			a.other()
 			a.portion(testenv.ByLane(100, 13_000)) // in the full lane, more blocks than one step removes
 			a.other()
-			end(a, folder)
+			end(a, dir)
 			a.all = nil
 			a.other()
 			a.same()
@@ -148,7 +148,7 @@ func TestEventsWrittenAheadCanBeDropped(t *testing.T) {
 			a.finish()
 			a.same()
 			require.NoError(t, a.disk.Close())
-			a.disk = openDisk(t, folder)
+			a.disk = openDisk(t, dir)
 			a.same()
 			require.NoError(t, a.disk.Close())
 		})

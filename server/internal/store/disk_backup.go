@@ -8,13 +8,13 @@ import "io"
 func (d *Disk) Backup(to func(size int64) io.Writer) error {
 	d.replacing.RLock()
 	db := d.db
-	db.sharers.Add(1)
+	db.backups.Add(1)
 	d.replacing.RUnlock()
 	defer db.release()
 
 	tx, err := db.begin(false)
 	if err != nil {
-		return d.explained(err)
+		return d.explainDamage(err)
 	}
 	defer db.endRead(tx)
 

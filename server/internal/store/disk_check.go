@@ -70,8 +70,8 @@ func checkFormat(tx *bbolt.Tx) error {
 
 	known := 0
 	err := tx.ForEach(func(name []byte, _ *bbolt.Bucket) error {
-		for _, one := range allBuckets {
-			if string(one) == string(name) {
+		for _, expected := range allBuckets {
+			if string(expected) == string(name) {
 				known++
 				return nil
 			}
@@ -101,7 +101,7 @@ func checkEnd(tx *bbolt.Tx, tip Tip, ahead int64) error {
 
 	records, err := openBlock(k, v)
 	for len(records) > 0 && err == nil {
-		var s stored
+		var s storedRecord
 		if s, records, err = nextStored(records); err == nil && s.commit >= tip.End {
 			err = fmt.Errorf("%w: there is a record past the end of the log", ErrDamaged)
 		}

@@ -64,7 +64,7 @@ func (d *Disk) compact(stop <-chan struct{}) error {
 		return err
 	}
 
-	err = d.file.copyRights(file)
+	err = d.file.copyPermissions(file)
 	if err == nil {
 		err = d.read(func(tx *bbolt.Tx) error { return copyBuckets(db, tx, stop) })
 	}
@@ -78,15 +78,15 @@ func (d *Disk) compact(stop <-chan struct{}) error {
 	}
 	defer old.release()
 
-	if err := syncFolder(filepath.Dir(path)); err != nil {
+	if err := syncDir(filepath.Dir(path)); err != nil {
 		// Stop accepting writes. A power failure could undo the rename and lose the events written to the new file.
 		d.fatal = fmt.Errorf("%w: nothing can be written until the database is reopened", err)
 	}
 	return d.fatal
 }
 
-// copyRights copies f's mode to another file. It also copies the owner, if the process is allowed to.
-func (f *diskFile) copyRights(to *diskFile) error {
+// copyPermissions copies f's mode to another file. It also copies the owner, if the process is allowed to.
+func (f *diskFile) copyPermissions(to *diskFile) error {
 	info, err := f.Stat()
 	if err != nil {
 		return err
@@ -164,7 +164,7 @@ func (d *Disk) replace(db *guardedDB, file *diskFile, from, to string) error {
 // replaceClosed swaps in the compacted file on Windows, which cannot rename open files. It closes both files, renames,
 // and reopens the database. If another server locks the file in between, this Disk becomes unusable.
 func (d *Disk) replaceClosed(next *guardedDB, from, to string) error {
-	if d.db.sharers.Load() > 0 {
+	if d.db.backups.Load() > 0 {
 		return errBackup
 	}
 

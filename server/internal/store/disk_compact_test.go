@@ -20,9 +20,9 @@ import (
 // compactRun is a store from which a scavenge has removed most events, among them removedText.
 type compactRun struct {
 	*log
-	disk         *store.Disk
-	folder, path string
-	want         []string
+	disk      *store.Disk
+	dir, path string
+	want      []string
 }
 
 const (
@@ -32,8 +32,8 @@ const (
 
 func newCompactRun(t *testing.T) *compactRun {
 	t.Helper()
-	r := &compactRun{folder: t.TempDir()}
-	r.path, r.disk = filepath.Join(r.folder, store.DiskFile), openDisk(t, r.folder)
+	r := &compactRun{dir: t.TempDir()}
+	r.path, r.disk = filepath.Join(r.dir, store.DiskFile), openDisk(t, r.dir)
 	t.Cleanup(func() { require.NoError(t, r.disk.Close()) })
 	r.log = &log{t: t, Store: r.disk, end: 100}
 	r.fill("a", 0, 200)
@@ -56,30 +56,30 @@ func (r *compactRun) file() []byte {
 	return file
 }
 
-// goesOn checks that nothing was lost or left behind, and that new events are there after a restart.
-func (r *compactRun) goesOn() {
+// requireUsable checks that nothing was lost or left behind, and that new events are there after a restart.
+func (r *compactRun) requireUsable() {
 	r.t.Helper()
 	require.Equal(r.t, r.want, r.all(r.disk))
 	require.NoError(r.t, r.disk.Missing())
-	require.NoFileExists(r.t, filepath.Join(r.folder, nextFile))
+	require.NoFileExists(r.t, filepath.Join(r.dir, nextFile))
 	r.fill("new", 0, 2)
 	r.fill("a", 400, 2)
 	want := r.all(r.disk)
 	require.NoError(r.t, r.disk.Close())
-	r.disk = openDisk(r.t, r.folder)
+	r.disk = openDisk(r.t, r.dir)
 	require.Equal(r.t, want, r.all(r.disk))
 }
 
 // opened returns what a store has whose directory has these files.
 func (r *compactRun) opened(files map[string][]byte) []string {
 	r.t.Helper()
-	folder := r.t.TempDir()
+	dir := r.t.TempDir()
 	for name, data := range files {
-		require.NoError(r.t, os.WriteFile(filepath.Join(folder, name), data, 0o600))
+		require.NoError(r.t, os.WriteFile(filepath.Join(dir, name), data, 0o600))
 	}
-	d := openDisk(r.t, folder)
+	d := openDisk(r.t, dir)
 	defer func() { require.NoError(r.t, d.Close()) }()
-	require.NoFileExists(r.t, filepath.Join(folder, nextFile))
+	require.NoFileExists(r.t, filepath.Join(dir, nextFile))
 	return r.all(d)
 }
 
@@ -105,17 +105,17 @@ func needToMoveOpenFiles(t *testing.T) {
 	}
 }
 
-func TestCompactRemovesTheBytesAndGivesTheRoomBack(t *testing.T) {
+func TestCompactRemovesTheBytesAndReclaimsTheSpace(t *testing.T) {
 	t.Parallel()
 	eachRename(t, func(t *testing.T, r *compactRun, _ bool) {
 		t.Helper()
 		before := r.file()
 		require.True(t, bytes.Contains(before, []byte(removedText)))
-		require.NoError(t, os.WriteFile(filepath.Join(r.folder, nextFile), before, 0o600), "a leftover is not used")
+		require.NoError(t, os.WriteFile(filepath.Join(r.dir, nextFile), before, 0o600), "a leftover is not used")
 		require.NoError(t, r.disk.Compact(nil))
 		require.False(t, bytes.Contains(r.file(), []byte(removedText)))
 		require.Less(t, len(r.file()), len(before))
-		r.goesOn()
+		r.requireUsable()
 	})
 }
 
@@ -144,7 +144,7 @@ func TestACompactThatFailsChangesNothing(t *testing.T) {
 		require.ErrorContains(t, r.disk.Compact(stop), "the server is shutting down")
 		r.disk.Renaming(open, func(string, string) error { return os.ErrPermission })
 		require.ErrorIs(t, r.disk.Compact(nil), os.ErrPermission)
-		r.goesOn()
+		r.requireUsable()
 	})
 }
 
@@ -163,7 +163,7 @@ func TestCompactDuringABackup(t *testing.T) {
 		}))
 		require.Equal(t, r.want, r.opened(map[string][]byte{store.DiskFile: backup.Bytes()}))
 		require.NoError(t, r.disk.Compact(nil))
-		r.goesOn()
+		r.requireUsable()
 	})
 }
 
@@ -203,7 +203,7 @@ func TestCompactLetsNoSecondServerIn(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newCompactRun(t)
 		open := func() {
-			if d, err := store.OpenDisk(r.folder, 100); err == nil {
+			if d, err := store.OpenDisk(r.dir, 100); err == nil {
 				t.Error("the folder is open twice", d.Close())
 			} else if !strings.Contains(err.Error(), "is already in use") {
 				t.Error(err)
@@ -215,7 +215,7 @@ func TestCompactLetsNoSecondServerIn(t *testing.T) {
 		require.NoError(t, r.disk.Compact(nil))
 		second.Wait()
 		open()
-		r.goesOn()
+		r.requireUsable()
 	})
 }
 

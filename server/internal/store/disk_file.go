@@ -14,10 +14,10 @@ import (
 // diskFile is the database file of a Disk, which bbolt has opened and locked.
 type diskFile struct {
 	*os.File
-	path      string // absolute, so that it stays valid if the working directory changes
-	info      fs.FileInfo
-	size      atomic.Int64 // the largest size seen so far; bbolt never shrinks the file, so less means truncation
-	confirmed bool         // the newest meta page is known to be on disk; only the writer uses this field
+	path       string // absolute, so that it stays valid if the working directory changes
+	info       fs.FileInfo
+	size       atomic.Int64 // the largest size seen so far; bbolt never shrinks the file, so less means truncation
+	metaSynced bool         // the newest meta page is known to be on disk; only the writer uses this field
 }
 
 func newDiskFile(f *os.File) (*diskFile, error) {
@@ -38,16 +38,16 @@ func newDiskFile(f *os.File) (*diskFile, error) {
 // ErrRemoved means that the database file was removed or replaced while the server had it open.
 var ErrRemoved = errors.New("the file was removed or replaced while the server had it open")
 
-// shortenedError reports that the file was truncated while it was open. It matches both ErrRemoved and ErrDamaged.
-type shortenedError struct{ from, to int64 }
+// truncatedError reports that the file was truncated while it was open. It matches both ErrRemoved and ErrDamaged.
+type truncatedError struct{ from, to int64 }
 
 // Error implements error.
-func (e shortenedError) Error() string {
+func (e truncatedError) Error() string {
 	return fmt.Sprintf("the file was truncated from %d to %d bytes while the server had it open", e.from, e.to)
 }
 
 // Is is called by errors.Is.
-func (e shortenedError) Is(target error) bool { return target == ErrRemoved || target == ErrDamaged }
+func (e truncatedError) Is(target error) bool { return target == ErrRemoved || target == ErrDamaged }
 
 // missing returns an error that wraps ErrRemoved if the open file has been removed, replaced or truncated. Anything
 // written to such a file would be lost.
@@ -60,21 +60,21 @@ func (f *diskFile) missing() error {
 	case err != nil:
 		return nil //nolint:nilerr // other errors say nothing about the open file
 	case info.Size() < size:
-		return withAdvice(f.path, shortenedError{size, info.Size()})
+		return withAdvice(f.path, truncatedError{size, info.Size()})
 	}
 
 	f.size.CompareAndSwap(size, info.Size()) // if a concurrent call wins the race, the next call updates the size
 	return nil
 }
 
-// confirm rewrites and syncs bbolt's newest meta page, so that the last commit is durable before this process commits
+// syncMeta rewrites and syncs bbolt's newest meta page, so that the last commit is durable before this process commits
 // for the first time.
 //
 // If the previous server failed to sync its last commit, the new meta page may exist only in the operating system's
 // cache, which will not retry the write. Our next commit would then overwrite pages that the older meta page on disk
 // still refers to.
-func (f *diskFile) confirm(db *guardedDB) error {
-	if f.confirmed {
+func (f *diskFile) syncMeta(db *guardedDB) error {
+	if f.metaSynced {
 		return nil
 	}
 
@@ -93,7 +93,7 @@ func (f *diskFile) confirm(db *guardedDB) error {
 	if err := f.Sync(); err != nil {
 		return err
 	}
-	f.confirmed = true
+	f.metaSynced = true
 	return nil
 }
 
@@ -107,9 +107,9 @@ func newestMeta(db *guardedDB) (int64, error) {
 	return int64(tx.ID()%2) * db.pageSize, nil
 }
 
-// mapRoom is how much address space is mapped beyond the end of the file, so that bbolt rarely has to remap it.
+// mapHeadroom is how much address space is mapped beyond the end of the file, so that bbolt rarely has to remap it.
 // Remapping waits for all readers, and a backup can read for a long time. The extra space uses no memory.
-const mapRoom = 64 << 30
+const mapHeadroom = 64 << 30
 
 // mapSize returns how many bytes of address space to map for a file, or 0 to use bbolt's default. Windows gets the
 // default, because bbolt would grow the file to the mapped size there.
@@ -117,7 +117,7 @@ func mapSize(fileSize int64) int {
 	if runtime.GOOS == "windows" || strconv.IntSize < 64 {
 		return 0
 	}
-	return int(fileSize + mapRoom)
+	return int(fileSize + mapHeadroom)
 }
 
 // growth returns how many bytes to add to a full file of the given size. The step is only a fraction of the size, so

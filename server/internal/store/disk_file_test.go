@@ -27,14 +27,14 @@ func TestNothingIsConfirmedInARemovedFile(t *testing.T) {
 		"replaced": func(path string) error { return errorsOf(os.Remove(path), os.WriteFile(path, []byte("new"), 0o600)) },
 	} {
 		t.Run(name, func(t *testing.T) {
-			folder := t.TempDir()
-			d := openDisk(t, folder)
+			dir := t.TempDir()
+			d := openDisk(t, dir)
 			require.True(t, d.IsNew())
 			l := &log{t: t, Store: d, end: 100}
 			l.stage("a", 0)
 			l.commit()
 			require.NoError(t, d.Missing())
-			require.NoError(t, lose(filepath.Join(folder, store.DiskFile)))
+			require.NoError(t, lose(filepath.Join(dir, store.DiskFile)))
 			require.ErrorIs(t, d.Missing(), store.ErrRemoved)
 			l.stage("a", 1)
 			err := d.Commit()
@@ -52,12 +52,12 @@ func TestAnEmptiedFileBlocksNobody(t *testing.T) {
 	if runtime.GOOS == "windows" {
 		t.Skip("Windows does not shorten open files")
 	}
-	folder := t.TempDir()
-	d := openDisk(t, folder)
+	dir := t.TempDir()
+	d := openDisk(t, dir)
 	l := &log{t: t, Store: d, end: 100}
 	l.stage("a", 0)
 	l.commit()
-	require.NoError(t, os.Truncate(filepath.Join(folder, store.DiskFile), 0))
+	require.NoError(t, os.Truncate(filepath.Join(dir, store.DiskFile), 0))
 	l.stage("a", 1)
 	for range 2 {
 		require.ErrorIs(t, d.Log(store.Position{}, store.Staged, func(*store.Record) bool { return true }), store.ErrRemoved)
@@ -65,7 +65,7 @@ func TestAnEmptiedFileBlocksNobody(t *testing.T) {
 		require.ErrorIs(t, d.Commit(), store.ErrRemoved)
 	}
 	require.NoError(t, d.Close())
-	_, err := store.OpenDisk(folder, 100)
+	_, err := store.OpenDisk(dir, 100)
 	require.ErrorContains(t, err, "it is empty", "the file is not locked")
 }
 
@@ -75,9 +75,9 @@ func TestAFileThatIsEmptiedInUseBlocksNobody(t *testing.T) {
 	if runtime.GOOS == "windows" {
 		t.Skip("Windows does not shorten open files")
 	}
-	folder := t.TempDir()
-	path := filepath.Join(folder, store.DiskFile)
-	d := openDisk(t, folder)
+	dir := t.TempDir()
+	path := filepath.Join(dir, store.DiskFile)
+	d := openDisk(t, dir)
 	l := &log{t: t, Store: d, end: 100}
 	l.stage("a", 0)
 	l.stage("a", 1)
@@ -119,7 +119,7 @@ func TestAFileThatIsEmptiedInUseBlocksNobody(t *testing.T) {
 	require.NoError(t, d.Close())
 
 	require.NoError(t, os.WriteFile(path, file, 0o600)) // the same file, which the broken store has locked
-	l.Store = openDisk(t, folder)
+	l.Store = openDisk(t, dir)
 	require.Equal(t, []string{"0@a", "1@a"}, l.forward(0, l.Tip().Commit))
 	require.NoError(t, l.Close())
 }
@@ -134,8 +134,8 @@ func errorsOf(all ...error) error {
 	return nil
 }
 
-// TestAFileIsFoundAfterAChangeOfTheFolder opens a relative path. The process then works in another directory.
-func TestAFileIsFoundAfterAChangeOfTheFolder(t *testing.T) {
+// TestAFileIsFoundAfterAChangeOfDirectory opens a relative path. The process then works in another directory.
+func TestAFileIsFoundAfterAChangeOfDirectory(t *testing.T) {
 	t.Chdir(t.TempDir())
 	d := openDisk(t, "db")
 	t.Chdir(t.TempDir())
@@ -149,10 +149,10 @@ func TestAFileIsFoundAfterAChangeOfTheFolder(t *testing.T) {
 // TestTheLastCommitIsConfirmedBeforeTheNext checks that a store writes the newest meta page again before its first
 // commit. The system may have shown it a page that was never written to the disk.
 func TestTheLastCommitIsConfirmedBeforeTheNext(t *testing.T) {
-	folder := t.TempDir()
-	require.NoError(t, openDisk(t, folder).Close())
-	path, past := filepath.Join(folder, store.DiskFile), time.Now().Add(-time.Hour).Truncate(time.Second)
-	d := openDisk(t, folder)
+	dir := t.TempDir()
+	require.NoError(t, openDisk(t, dir).Close())
+	path, past := filepath.Join(dir, store.DiskFile), time.Now().Add(-time.Hour).Truncate(time.Second)
+	d := openDisk(t, dir)
 	l := &log{t: t, Store: d, end: 100}
 	before, err := os.ReadFile(path)
 	require.NoError(t, err)

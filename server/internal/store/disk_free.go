@@ -39,9 +39,9 @@ func (f *freeList) skip() bool {
 	return f.skipped
 }
 
-// measure requests that a short free list be measured right after the next commit. Call it before a commit that frees
-// many pages.
-func (f *freeList) measure() {
+// measureNext requests that a short free list be measured right after the next commit. Call it before a commit that
+// frees many pages.
+func (f *freeList) measureNext() {
 	if !f.long {
 		f.commits = measureFreeList
 	}

@@ -15,8 +15,8 @@ import (
 // store still finds the free pages, whether or not this one was closed.
 func TestCommitsStaySmallAfterALargeScavenge(t *testing.T) {
 	testenv.FullLaneOnly(t)
-	folder := t.TempDir()
-	d := openDisk(t, folder)
+	dir := t.TempDir()
+	d := openDisk(t, dir)
 	l := &log{t: t, Store: d, end: 100}
 	const size = 100_000
 	events := int64(600) // the list is long if 32 MiB are free
@@ -41,7 +41,7 @@ func TestCommitsStaySmallAfterALargeScavenge(t *testing.T) {
 		l.commit()
 		require.Less(t, written(), int64(64<<10), "commit %d", n)
 	}
-	path := filepath.Join(folder, store.DiskFile)
+	path := filepath.Join(dir, store.DiskFile)
 	file, err := os.ReadFile(path)
 	require.NoError(t, err)
 	killed := t.TempDir()
@@ -52,13 +52,13 @@ func TestCommitsStaySmallAfterALargeScavenge(t *testing.T) {
 	require.NoError(t, d.Close())
 	require.NoError(t, openDisk(t, killed).Close())
 	require.True(t, store.HasFreeList(t, killed), "only the first start after the end of a process has to find the free pages")
-	for _, folder := range []string{folder, killed} {
-		d = openDisk(t, folder)
+	for _, dir := range []string{dir, killed} {
+		d = openDisk(t, dir)
 		l.Store, l.end = d, end
 		require.Equal(t, want, everything(t, d, d.Tip().Commit, "a", "b"))
 		fill()
 		require.NoError(t, d.Close())
-		info, err := os.Stat(filepath.Join(folder, store.DiskFile))
+		info, err := os.Stat(filepath.Join(dir, store.DiskFile))
 		require.NoError(t, err)
 		require.Less(t, info.Size(), int64(len(file))*5/4, "the free pages are used")
 	}

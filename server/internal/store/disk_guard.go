@@ -21,8 +21,8 @@ type guardedDB struct {
 	pageSize int64 // cached, because bbolt's Info reads the memory map, which can fault
 	// broken is closed when bbolt panics in begin, after cause has been set. Nothing is sent on it.
 	broken chan struct{}
-	// sharers counts the backups that are reading the database. They keep it open even after Compact has replaced it.
-	sharers atomic.Int32
+	// backups counts the backups that are reading the database. They keep it open even after Compact has replaced it.
+	backups atomic.Int32
 
 	gate  sync.Mutex
 	cause error // the error that broke the database, or nil if it is usable
@@ -86,7 +86,7 @@ func (db *guardedDB) commit(tx *bbolt.Tx, do func(*bbolt.Tx) error) error {
 
 // release drops the Disk's or a backup's reference to the database, and closes it if that was the last reference.
 func (db *guardedDB) release() {
-	if db.sharers.Add(-1) < 0 {
+	if db.backups.Add(-1) < 0 {
 		_ = db.Close() // an error is harmless, because Compact has already replaced this file
 	}
 }

@@ -11,9 +11,9 @@ import (
 // waits for the open read, and so does Close.
 func TestAReadEndsWhileAnotherBegins(t *testing.T) {
 	t.Parallel()
-	folder := t.TempDir()
-	path := filepath.Join(folder, DiskFile)
-	require.NoError(t, createDisk(folder, path, 100))
+	dir := t.TempDir()
+	path := filepath.Join(dir, DiskFile)
+	require.NoError(t, createDisk(dir, path, 100))
 	db, _, err := openBolt(path, 0)
 	require.NoError(t, err)
 	tx, err := db.begin(false)

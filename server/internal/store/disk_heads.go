@@ -28,9 +28,9 @@ func (h *head) addEvent(r *Record) {
 	}
 }
 
-// heads caches the committed head of each stream, even of streams that do not exist. When the cache is full, it is
+// headCache caches the committed head of each stream, even of streams that do not exist. When the cache is full, it is
 // emptied completely.
-type heads struct {
+type headCache struct {
 	mu      sync.RWMutex
 	byName  map[headName]head
 	commits uint64 // counts commits and invalidations, so that a reader can detect that the head it read is stale
@@ -44,8 +44,8 @@ type headName struct {
 }
 
 func nameOf(stream string) headName {
-	of, meta := strings.CutPrefix(stream, MetastreamPrefix)
-	return headName{of, meta}
+	base, meta := strings.CutPrefix(stream, MetastreamPrefix)
+	return headName{base, meta}
 }
 
 func (n headName) String() string {
@@ -60,43 +60,43 @@ const (
 	maxHeadName = 1024 // longer names are not cached
 )
 
-func (h *heads) find(name headName) (found head, ok bool, commits uint64) {
+func (h *headCache) find(name headName) (found head, ok bool, commits uint64) {
 	h.mu.RLock()
 	defer h.mu.RUnlock()
 	found, ok = h.byName[name]
 	return found, ok, h.commits
 }
 
-// found caches a head that was read from the file. commits is the cache's counter from before that read. If the counter
-// has changed, the head may be stale and is not cached.
-func (h *heads) found(name headName, found head, commits uint64) {
+// putIfCurrent caches a head that was read from the file. commits is the cache's counter from before that read. If the
+// counter has changed, the head may be stale and is not cached.
+func (h *headCache) putIfCurrent(name headName, found head, commits uint64) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.commits == commits {
-		h.remember(name, found)
+		h.put(name, found)
 	}
 }
 
 // committed updates the cache with the new heads of the streams that a commit has written to.
-func (h *heads) committed(streams map[headName]*stagedStream) {
+func (h *headCache) committed(streams map[headName]*stagedStream) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 
 	h.commits++
 	for name, s := range streams {
-		h.remember(name, s.head)
+		h.put(name, s.head)
 	}
 }
 
 // clear empties the cache, and keeps reads that are in progress from caching stale heads.
-func (h *heads) clear() {
+func (h *headCache) clear() {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.commits++
 	h.byName = nil
 }
 
-func (h *heads) remember(name headName, is head) {
+func (h *headCache) put(name headName, latest head) {
 	if len(name.name) > maxHeadName {
 		return
 	}
@@ -107,7 +107,7 @@ func (h *heads) remember(name headName, is head) {
 	if _, ok := h.byName[name]; !ok {
 		name.name = strings.Clone(name.name) // the name may share memory with a network frame
 	}
-	h.byName[name] = is
+	h.byName[name] = latest
 }
 
 // Head implements Store.
@@ -154,7 +154,7 @@ func (d *Disk) headOf(name headName, at int64) (h head, err error) {
 			return err
 		}
 
-		f := newFinder(tx, latest.id)
+		f := newIndexCursor(tx, latest.id)
 		if err = f.last(&latest); err != nil {
 			return err
 		}
@@ -170,7 +170,7 @@ func (d *Disk) headOf(name headName, at int64) (h head, err error) {
 	}
 
 	if !ok {
-		d.heads.found(name, latest, commits)
+		d.heads.putIfCurrent(name, latest, commits)
 	}
 	return h, nil
 }
@@ -187,34 +187,34 @@ func streamID(tx *bbolt.Tx, name string) (uint64, error) {
 	return binary.BigEndian.Uint64(v), nil
 }
 
-// finder is a cursor over the index entries of one stream. It also loads the blocks that the entries point to.
-type finder struct {
+// indexCursor is a cursor over the index entries of one stream. It also loads the blocks that the entries point to.
+type indexCursor struct {
 	log    *bbolt.Bucket
 	c      *bbolt.Cursor
 	stream uint64
 }
 
-func newFinder(tx *bbolt.Tx, stream uint64) *finder {
-	return &finder{log: tx.Bucket(bucketLog), c: tx.Bucket(bucketStreams).Cursor(), stream: stream}
+func newIndexCursor(tx *bbolt.Tx, stream uint64) *indexCursor {
+	return &indexCursor{log: tx.Bucket(bucketLog), c: tx.Bucket(bucketStreams).Cursor(), stream: stream}
 }
 
 // at returns the stream's last index entry that starts at or before the event number. ok is false if there is none.
-func (f *finder) at(number int64) (e entry, ok bool, err error) {
+func (f *indexCursor) at(number int64) (e indexEntry, ok bool, err error) {
 	k, v := lastUpTo(f.c, entryKey(f.stream, number))
 	return f.parse(k, v)
 }
 
 // parse decodes the index entry at the cursor. ok is false if the cursor has moved beyond the stream's entries.
-func (f *finder) parse(k, v []byte) (e entry, ok bool, err error) {
+func (f *indexCursor) parse(k, v []byte) (e indexEntry, ok bool, err error) {
 	if k == nil {
-		return entry{}, false, nil
+		return indexEntry{}, false, nil
 	}
 	e, err = parseEntry(k, v)
 	return e, err == nil && e.stream == f.stream, err
 }
 
 // last sets h to the stream's latest state, which it reads from the end of the stream's index.
-func (f *finder) last(h *head) error {
+func (f *indexCursor) last(h *head) error {
 	e, ok, err := f.at(DeletedNumber)
 	if ok && e.first == DeletedNumber {
 		h.tombstoned, h.commit = true, e.commit
@@ -228,13 +228,13 @@ func (f *finder) last(h *head) error {
 
 // asOf rewinds h to the stream's state at position at. It uses a binary search, because many events may have been
 // written since.
-func (f *finder) asOf(h *head, at int64) error {
+func (f *indexCursor) asOf(h *head, at int64) error {
 	h.tombstoned, h.commit = false, -1
 
-	// Invariant: the event numbered before was committed by position at, and the event numbered behind was not.
-	before, behind := int64(-1), h.last+1
-	for before+1 < behind {
-		number := before + (behind-before)/2
+	// Invariant: the event numbered before was committed by position at, and the event numbered beyond was not.
+	before, beyond := int64(-1), h.last+1
+	for before+1 < beyond {
+		number := before + (beyond-before)/2
 		e, ok, err := f.at(number)
 		switch {
 		case err != nil:
@@ -258,7 +258,7 @@ func (f *finder) asOf(h *head, at int64) error {
 			h.last, h.commit = last, commit
 			return nil
 		}
-		behind = e.first
+		beyond = e.first
 	}
 
 	if h.commit < 0 {
@@ -269,11 +269,11 @@ func (f *finder) asOf(h *head, at int64) error {
 
 // within searches e's block for the stream's last event that was committed by position at. It returns that event's
 // number and commit position, or -1 for both if there is none.
-func (f *finder) within(e *entry, at int64) (last, commit int64, err error) {
+func (f *indexCursor) within(e *indexEntry, at int64) (last, commit int64, err error) {
 	records, err := f.block(e.block)
 	last, commit = -1, -1
 	for len(records) > 0 && err == nil {
-		var s stored
+		var s storedRecord
 		s, records, err = nextStored(records)
 		if s.commit > at {
 			break
@@ -285,7 +285,7 @@ func (f *finder) within(e *entry, at int64) (last, commit int64, err error) {
 	return last, commit, err
 }
 
-func (f *finder) block(at Position) ([]byte, error) {
+func (f *indexCursor) block(at Position) ([]byte, error) {
 	key := positionKey(at)
 	return openBlock(key, f.log.Get(key))
 }

@@ -35,8 +35,8 @@ const (
 	DiskFile = "eventstore.db"
 	// diskFormat is stored in each database file to identify its format. Raise the number when the format changes.
 	diskFormat = "goeventstore log 1"
-	// lockTime is how long OpenDisk waits for another process to close the file.
-	lockTime = time.Second
+	// lockTimeout is how long OpenDisk waits for another process to close the file.
+	lockTimeout = time.Second
 )
 
 // SavedPrefix starts the name of the copy that a server saves when its database file is removed. A timestamp follows.
@@ -46,16 +46,16 @@ const SavedPrefix = DiskFile + ".saved-"
 //
 // If the directory has no store, OpenDisk creates an empty one whose first record will be at position start. It fails
 // instead if the directory contains a saved copy, whose events would otherwise appear to be lost.
-func OpenDisk(folder string, start int64) (*Disk, error) {
-	path := filepath.Join(folder, DiskFile)
+func OpenDisk(dir string, start int64) (*Disk, error) {
+	path := filepath.Join(dir, DiskFile)
 	info, err := os.Stat(path)
 	isNew := errors.Is(err, fs.ErrNotExist)
 	if isNew {
-		if err = checkSaved(folder); err != nil {
+		if err = checkSaved(dir); err != nil {
 			return nil, err
 		}
-		if err = createDisk(folder, path, start); err != nil {
-			return nil, fmt.Errorf("create a database in %s: %w", folder, err)
+		if err = createDisk(dir, path, start); err != nil {
+			return nil, fmt.Errorf("create a database in %s: %w", dir, err)
 		}
 		info, err = os.Stat(path)
 	}
@@ -76,7 +76,7 @@ func OpenDisk(folder string, start int64) (*Disk, error) {
 		return nil, err
 	}
 	if replaced(path, file.info) {
-		return nil, errors.Join(errInUse(folder), db.Close())
+		return nil, errors.Join(errInUse(dir), db.Close())
 	}
 
 	d := &Disk{
@@ -108,8 +108,8 @@ func replaced(path string, opened fs.FileInfo) bool {
 
 // checkSaved returns an error if the directory contains a copy that a server saved after its database file was removed.
 // The error names the newest copy.
-func checkSaved(folder string) error {
-	files, err := os.ReadDir(folder) // sorted by name
+func checkSaved(dir string) error {
+	files, err := os.ReadDir(dir) // sorted by name
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
@@ -118,7 +118,7 @@ func checkSaved(folder string) error {
 		if strings.HasPrefix(f.Name(), SavedPrefix) {
 			return fmt.Errorf("%s is missing, but %s holds the events that the server saved when it was removed: "+
 				"to keep using them, rename the saved file to %s; to start with an empty database, move it to another directory",
-				filepath.Join(folder, DiskFile), filepath.Join(folder, f.Name()), DiskFile)
+				filepath.Join(dir, DiskFile), filepath.Join(dir, f.Name()), DiskFile)
 		}
 	}
 	return nil
@@ -126,22 +126,22 @@ func checkSaved(folder string) error {
 
 // createDisk creates an empty database at path, unless one exists. It builds the file under a temporary name, so a
 // crash cannot leave a half-built database at path. An incomplete file there can therefore be reported as damaged.
-func createDisk(folder, path string, start int64) error {
-	if err := os.MkdirAll(folder, 0o750); err != nil {
+func createDisk(dir, path string, start int64) error {
+	if err := os.MkdirAll(dir, 0o750); err != nil {
 		return err
 	}
 
-	f, err := os.CreateTemp(folder, DiskFile+".new-*")
+	f, err := os.CreateTemp(dir, DiskFile+".new-*")
 	if err != nil {
 		return err
 	}
-	made := f.Name()
-	defer func() { _ = os.Remove(made) }()
+	tempPath := f.Name()
+	defer func() { _ = os.Remove(tempPath) }()
 	if err := f.Close(); err != nil {
 		return err
 	}
 
-	db, _, err := openBolt(made, 0)
+	db, _, err := openBolt(tempPath, 0)
 	if err != nil {
 		return err
 	}
@@ -164,36 +164,36 @@ func createDisk(folder, path string, start int64) error {
 	}
 
 	// Prefer a hard link, because a rename would overwrite a database that another process has just created.
-	switch err := os.Link(made, path); {
+	switch err := os.Link(tempPath, path); {
 	case errors.Is(err, fs.ErrExist):
 		return nil // another process created the database first
 	case err != nil: // assume that the file system does not support hard links
-		if err := os.Rename(made, path); err != nil {
+		if err := os.Rename(tempPath, path); err != nil {
 			return err
 		}
 	}
-	return syncFolder(folder)
+	return syncDir(dir)
 }
 
-// syncFolder flushes a directory to disk, so that a new or renamed file in it survives a power failure.
-func syncFolder(folder string) error {
-	dir, err := os.Open(folder) // #nosec G304 -- the caller chooses the directory
+// syncDir flushes a directory to disk, so that a new or renamed file in it survives a power failure.
+func syncDir(dir string) error {
+	f, err := os.Open(dir) // #nosec G304 -- the caller chooses the directory
 	if err != nil {
 		return err
 	}
 
 	// Report only I/O errors and a full disk. Other errors mean that the system cannot sync directories.
-	if err := dir.Sync(); errors.Is(err, syscall.EIO) || errors.Is(err, syscall.ENOSPC) {
-		return errors.Join(err, dir.Close())
+	if err := f.Sync(); errors.Is(err, syscall.EIO) || errors.Is(err, syscall.ENOSPC) {
+		return errors.Join(err, f.Close())
 	}
-	return dir.Close()
+	return f.Close()
 }
 
 // openBolt opens and locks a bbolt file for writing. size is the file's current size.
 func openBolt(path string, size int64) (*guardedDB, *diskFile, error) {
 	options := bbolt.Options{
 		FreelistType: bbolt.FreelistMapType, NoStatistics: true, InitialMmapSize: mapSize(size),
-		NoFreelistSync: true, // otherwise, Open might write before diskFile.confirm has made the last commit durable
+		NoFreelistSync: true, // otherwise, Open might write before diskFile.syncMeta has made the last commit durable
 	}
 	db, file, err := lockAndMap(path, options)
 	if errors.Is(err, syscall.ENOMEM) { // the address space is limited, so retry with bbolt's default mapping
@@ -215,7 +215,7 @@ func openBolt(path string, size int64) (*guardedDB, *diskFile, error) {
 // lockAndMap opens a bbolt database and returns it along with its underlying file. It translates bbolt's errors and
 // panics into errors that a user can act on.
 func lockAndMap(path string, options bbolt.Options) (db *bbolt.DB, file *os.File, err error) {
-	options.Timeout = lockTime
+	options.Timeout = lockTimeout
 	options.OpenFile = func(name string, flag int, mode fs.FileMode) (_ *os.File, err error) {
 		file, err = os.OpenFile(name, flag, mode) // #nosec G304 -- the caller chooses the directory
 		return file, err
@@ -252,8 +252,8 @@ func withPath(path string, err error) error {
 	return fmt.Errorf("%s: %w", path, err)
 }
 
-func errInUse(folder string) error {
-	return fmt.Errorf("the directory %s is already in use by this or another process", folder)
+func errInUse(dir string) error {
+	return fmt.Errorf("the directory %s is already in use by this or another process", dir)
 }
 
 // diskState is the decoded content of the "state" bucket.
@@ -279,7 +279,7 @@ func readDiskState(tx *bbolt.Tx) (s diskState, err error) {
 	s.tip = Tip{Commit: p.Commit, End: p.Prepare}
 	s.scavenged = int64(binary.BigEndian.Uint64(scavenged))
 
-	s.ahead, err = aheadIn(state)
+	s.ahead, err = readAheadState(state)
 	if err != nil {
 		return s, err
 	}

@@ -48,8 +48,8 @@ const (
 	bucketFlag   = 1 // marks a leaf element whose value is a bucket
 )
 
-func number(b []byte, at int) uint64   { return binary.NativeEndian.Uint64(b[at:]) }
-func number32(b []byte, at int) uint64 { return uint64(binary.NativeEndian.Uint32(b[at:])) }
+func uint64At(b []byte, at int) uint64 { return binary.NativeEndian.Uint64(b[at:]) }
+func uint32At(b []byte, at int) uint64 { return uint64(binary.NativeEndian.Uint32(b[at:])) }
 
 // readMeta reads a meta page and verifies its checksum.
 func readMeta(f io.ReaderAt, at int64) (m meta, err error) {
@@ -61,11 +61,11 @@ func readMeta(f io.ReaderAt, at int64) (m meta, err error) {
 	b = b[pageHeaderSize:]
 	sum := fnv.New64a()
 	_, _ = sum.Write(b[:metaSize-8])
-	if number32(b, 0) != metaMagic || number(b, metaSize-8) != sum.Sum64() {
+	if uint32At(b, 0) != metaMagic || uint64At(b, metaSize-8) != sum.Sum64() {
 		return m, fmt.Errorf("%w: checksum mismatch in the meta page at byte %d", ErrDamaged, at)
 	}
 
-	return meta{pageSize: int64(number32(b, 8)), root: number(b, 16), freeList: number(b, 32), end: number(b, 40), commit: number(b, 48)}, nil
+	return meta{pageSize: int64(uint32At(b, 8)), root: uint64At(b, 16), freeList: uint64At(b, 32), end: uint64At(b, 40), commit: uint64At(b, 48)}, nil
 }
 
 // readPages returns a pageFile for the newest commit whose meta page is intact. If both meta pages are damaged, the
@@ -98,8 +98,8 @@ func (p *pageFile) page(id uint64) ([]byte, error) {
 		return nil, p.readError(id, err)
 	}
 
-	length := (int64(number32(header, 12)) + 1) * p.pageSize
-	if number(header, 0) != id || at+length > p.size {
+	length := (int64(uint32At(header, 12)) + 1) * p.pageSize
+	if uint64At(header, 0) != id || at+length > p.size {
 		return nil, fmt.Errorf("%w: page %d has unexpected content", ErrDamaged, id)
 	}
 
@@ -120,7 +120,7 @@ func (p *pageFile) readFreeList() ([]byte, error) {
 	const large = 0xFFFF // this count means that the real count is stored in front of the page numbers
 	count, ids := uint64(binary.NativeEndian.Uint16(page[10:])), page[pageHeaderSize:]
 	if count == large {
-		count, ids = number(ids, 0), ids[8:]
+		count, ids = uint64At(ids, 0), ids[8:]
 	}
 	if binary.NativeEndian.Uint16(page[8:]) != freeListPage || count > uint64(len(ids)/8) {
 		return nil, fmt.Errorf("%w: page %d is not a list of free pages", ErrDamaged, p.freeList)
@@ -155,12 +155,12 @@ func elements(page []byte) (all []element, isLeaf bool, err error) {
 		}
 
 		head, e := page[at:], element{}
-		from, keySize, valueSize := number32(head, 0), number32(head, 4), uint64(0)
+		from, keySize, valueSize := uint32At(head, 0), uint32At(head, 4), uint64(0)
 		if isLeaf {
 			e.isBucket = from&bucketFlag != 0
-			from, keySize, valueSize = number32(head, 4), number32(head, 8), number32(head, 12)
+			from, keySize, valueSize = uint32At(head, 4), uint32At(head, 8), uint32At(head, 12)
 		} else {
-			e.page = number(head, 8)
+			e.page = uint64At(head, 8)
 		}
 
 		if from += uint64(at); from+keySize+valueSize > uint64(len(page)) {
@@ -177,9 +177,9 @@ func elements(page []byte) (all []element, isLeaf bool, err error) {
 type treeReader struct {
 	*pageFile
 	visit func(e *element) error
-	// lost is called for each damaged part of the tree. Keys from low up to high may be missing there. A nil high means
-	// that the range has no upper limit.
-	lost func(low, high []byte, err error) error
+	// onDamage is called for each damaged part of the tree. Keys from low up to high may be missing there. A nil high
+	// means that the range has no upper limit.
+	onDamage func(low, high []byte, err error) error
 }
 
 // maxDepth is deeper than any valid tree. It stops the endless recursion that a damaged page causes by pointing to one
@@ -193,7 +193,7 @@ func (t *treeReader) read(id uint64, low, high []byte, depth int) error {
 		err = fmt.Errorf("%w: unexpected reference to page %d", ErrDamaged, id)
 	}
 	if err != nil {
-		return t.lost(low, high, err)
+		return t.onDamage(low, high, err)
 	}
 	return t.readPage(page, low, high, depth)
 }
@@ -204,7 +204,7 @@ func (t *treeReader) readPage(page, low, high []byte, depth int) error {
 		err = fmt.Errorf("%w: a page's keys are out of order", ErrDamaged)
 	}
 	if err != nil {
-		if err := t.lost(low, high, err); err != nil {
+		if err := t.onDamage(low, high, err); err != nil {
 			return err
 		}
 	}
@@ -244,7 +244,7 @@ func areInOrder(all []element, low, high []byte) bool {
 // bucket finds the top-level bucket with the given name and walks its tree.
 func (t *treeReader) bucket(name []byte) error {
 	found := false
-	root := treeReader{pageFile: t.pageFile, lost: t.lost, visit: func(e *element) error {
+	root := treeReader{pageFile: t.pageFile, onDamage: t.onDamage, visit: func(e *element) error {
 		if found = found || string(e.key) == string(name); string(e.key) != string(name) {
 			return nil
 		}
@@ -252,18 +252,18 @@ func (t *treeReader) bucket(name []byte) error {
 		const headerSize = 16
 		switch {
 		case !e.isBucket || len(e.value) < headerSize:
-			return t.lost(nil, nil, fmt.Errorf("%w: invalid bucket %s", ErrDamaged, name))
-		case number(e.value, 0) != 0:
-			return t.read(number(e.value, 0), nil, nil, 0)
+			return t.onDamage(nil, nil, fmt.Errorf("%w: invalid bucket %s", ErrDamaged, name))
+		case uint64At(e.value, 0) != 0:
+			return t.read(uint64At(e.value, 0), nil, nil, 0)
 		case len(e.value) < headerSize+pageHeaderSize:
-			return t.lost(nil, nil, fmt.Errorf("%w: invalid bucket %s", ErrDamaged, name))
+			return t.onDamage(nil, nil, fmt.Errorf("%w: invalid bucket %s", ErrDamaged, name))
 		}
 		return t.readPage(e.value[headerSize:], nil, nil, 0) // bbolt stores a small bucket inline, in its parent's page
 	}}
 
 	err := root.read(t.root, nil, nil, 0)
 	if err == nil && !found {
-		err = t.lost(nil, nil, fmt.Errorf("%w: the bucket %s is missing", ErrDamaged, name))
+		err = t.onDamage(nil, nil, fmt.Errorf("%w: the bucket %s is missing", ErrDamaged, name))
 	}
 	return err
 }
@@ -271,7 +271,7 @@ func (t *treeReader) bucket(name []byte) error {
 // check walks the tree of every bucket, and returns an error if a page is damaged. It does not verify the checksums of
 // the stored records.
 func (p *pageFile) check() error {
-	t := treeReader{pageFile: p, lost: func(_, _ []byte, err error) error { return err }, visit: func(e *element) error {
+	t := treeReader{pageFile: p, onDamage: func(_, _ []byte, err error) error { return err }, visit: func(e *element) error {
 		if e.isBucket {
 			return fmt.Errorf("%w: unexpected bucket %q", ErrDamaged, e.key)
 		}
@@ -302,7 +302,7 @@ func lockPages(path string) (p *pageFile, unlock func(), err error) {
 	// open, no server can have it open either.
 	var db *bbolt.DB
 	err = catchPanics(func() (err error) {
-		db, err = bbolt.Open(path, 0, &bbolt.Options{ReadOnly: true, Timeout: lockTime})
+		db, err = bbolt.Open(path, 0, &bbolt.Options{ReadOnly: true, Timeout: lockTimeout})
 		return err
 	})
 	if errors.Is(err, bolterrors.ErrTimeout) {

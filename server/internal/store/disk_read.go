@@ -27,15 +27,15 @@ type page struct {
 	more  bool // the read must continue with another page
 
 	name, typ string // the previous record's stream name and event type, reused to save allocations
-	matches   []stored
+	matches   []storedRecord
 	scavenged int64 // events up to this position may have been removed by a scavenge
-	known     int64 // the stream is known to reach this event number, so an index that ends earlier is damaged
+	knownLast int64 // the stream is known to reach this event number, so an index that ends earlier is damaged
 
-	// lent is true if the reader uses each record only during its callback. The page then reuses made and buf for the
+	// lent is true if the reader uses each record only during its callback. The page then reuses its buffers for the
 	// records of the next transaction.
-	lent bool
-	made []Record
-	buf  []byte
+	lent      bool
+	recordBuf []Record
+	buf       []byte
 }
 
 var lentPages = sync.Pool{New: func() any { return &page{lent: true} }}
@@ -43,14 +43,14 @@ var lentPages = sync.Pool{New: func() any { return &page{lent: true} }}
 // reset empties the page for the next transaction.
 func (p *page) reset(limit int) {
 	p.limit, p.found, p.bytes, p.more = limit, p.found[:0], 0, false
-	p.made, p.buf = p.made[:0], p.buf[:0]
+	p.recordBuf, p.buf = p.recordBuf[:0], p.buf[:0]
 }
 
 // release returns a pooled page to the pool, unless its buffer has grown too large to keep.
 func (p *page) release() {
-	if p.lent && cap(p.buf) <= maxKept {
+	if p.lent && cap(p.buf) <= maxReusedBytes {
 		clear(p.found[:cap(p.found)])
-		clear(p.made[:cap(p.made)])
+		clear(p.recordBuf[:cap(p.recordBuf)])
 		clear(p.matches[:cap(p.matches)])
 		p.name, p.typ = "", ""
 		lentPages.Put(p)
@@ -95,8 +95,8 @@ func (d *Disk) LogBackward(before Position, at int64, yield func(*Record) bool) 
 
 func (p *page) full() bool { return len(p.found) >= p.limit || p.bytes >= pageBytes }
 
-// read calls look in a read transaction. Bytes that come from the transaction are valid only until look returns.
-func (d *Disk) read(look func(tx *bbolt.Tx) error) error {
+// read calls fn in a read transaction. Bytes that come from the transaction are valid only until fn returns.
+func (d *Disk) read(fn func(tx *bbolt.Tx) error) error {
 	err := catchPanics(func() error {
 		d.replacing.RLock()
 		defer d.replacing.RUnlock()
@@ -106,14 +106,14 @@ func (d *Disk) read(look func(tx *bbolt.Tx) error) error {
 			return err
 		}
 		defer d.db.endRead(tx)
-		return look(tx)
+		return fn(tx)
 	})
-	return d.explained(err)
+	return d.explainDamage(err)
 }
 
-// explained makes an ErrDamaged error useful to the user. If the file was removed, replaced or truncated, it reports
-// that cause instead. Otherwise, it adds recovery advice.
-func (d *Disk) explained(err error) error {
+// explainDamage makes an ErrDamaged error useful to the user. If the file was removed, replaced or truncated, it
+// reports that cause instead. Otherwise, it adds recovery advice.
+func (d *Disk) explainDamage(err error) error {
 	if errors.Is(err, ErrDamaged) {
 		if missing := d.Missing(); missing != nil {
 			return missing
@@ -131,9 +131,9 @@ func firstLimit(first, last int64) int {
 	return firstPage
 }
 
-// pages runs a read as a series of transactions with growing page sizes. look fills a page inside each transaction, and
+// pages runs a read as a series of transactions with growing page sizes. fill loads a page inside each transaction, and
 // yield receives the records after the transaction has ended. all is true if the read ran to completion.
-func (d diskReader) pages(limit int, look func(tx *bbolt.Tx, p *page) error, yield func(*Record) bool) (all bool, err error) {
+func (d diskReader) pages(limit int, fill func(tx *bbolt.Tx, p *page) error, yield func(*Record) bool) (all bool, err error) {
 	p := &page{}
 	if d.lends {
 		p = lentPages.Get().(*page)
@@ -142,7 +142,7 @@ func (d diskReader) pages(limit int, look func(tx *bbolt.Tx, p *page) error, yie
 
 	for ; ; limit = min(max(2*limit, secondPage), largePage) {
 		p.reset(limit)
-		if err := d.read(func(tx *bbolt.Tx) error { return look(tx, p) }); err != nil {
+		if err := d.read(func(tx *bbolt.Tx) error { return fill(tx, p) }); err != nil {
 			return false, err
 		}
 
@@ -190,12 +190,12 @@ func (d diskReader) Events(stream string, first, last, at int64, yield func(*Rec
 
 	m, next := d.committed(at), first
 	all, err := d.pages(firstLimit(first, last), func(tx *bbolt.Tx, p *page) error {
-		p.scavenged, p.known = d.scavenged.Load(), d.knownLast(stream, m.get())
+		p.scavenged, p.knownLast = d.scavenged.Load(), d.knownLast(stream, m.get())
 		return p.events(tx, stream, next, last, m.get(), &next)
 	}, yield)
 
 	if all && at == Staged {
-		for _, r := range d.stagedOf(stream, first, last) {
+		for _, r := range d.stagedEvents(stream, first, last) {
 			if !yield(r) {
 				break
 			}
@@ -211,7 +211,7 @@ func (d diskReader) EventsBackward(stream string, first, last, at int64, yield f
 	}
 
 	if at == Staged {
-		staged := d.stagedOf(stream, first, last)
+		staged := d.stagedEvents(stream, first, last)
 		for _, r := range slices.Backward(staged) {
 			if !yield(r) {
 				return nil
@@ -221,9 +221,9 @@ func (d diskReader) EventsBackward(stream string, first, last, at int64, yield f
 
 	m, next := d.committed(at), last
 	_, err := d.pages(firstLimit(first, last), func(tx *bbolt.Tx, p *page) error {
-		if p.scavenged, p.known = d.scavenged.Load(), d.knownLast(stream, m.get()); next != last {
+		if p.scavenged, p.knownLast = d.scavenged.Load(), d.knownLast(stream, m.get()); next != last {
 			// An earlier page returned a later event, so the stream reaches at least this number.
-			p.known = max(p.known, next)
+			p.knownLast = max(p.knownLast, next)
 		}
 		return p.eventsBackward(tx, stream, first, next, m.get(), &next)
 	}, yield)
@@ -236,7 +236,7 @@ func (d diskReader) Log(from Position, at int64, yield func(*Record) bool) error
 	all, err := d.pages(firstPage, func(tx *bbolt.Tx, p *page) error { return p.log(tx, next, m.get(), &next) }, yield)
 
 	if all && at == Staged {
-		for _, r := range d.order {
+		for _, r := range d.stagedRecords {
 			if !r.Position().Before(from) && !yield(r.Record) {
 				break
 			}
@@ -248,7 +248,7 @@ func (d diskReader) Log(from Position, at int64, yield func(*Record) bool) error
 // LogBackward implements Store.
 func (d diskReader) LogBackward(before Position, at int64, yield func(*Record) bool) error {
 	if at == Staged {
-		for _, r := range slices.Backward(d.order) {
+		for _, r := range slices.Backward(d.stagedRecords) {
 			if r.Position().Before(before) && !yield(r.Record) {
 				return nil
 			}
@@ -260,8 +260,8 @@ func (d diskReader) LogBackward(before Position, at int64, yield func(*Record) b
 	return err
 }
 
-// stagedOf returns a stream's uncommitted events with the numbers first to last.
-func (d *Disk) stagedOf(stream string, first, last int64) []*Record {
+// stagedEvents returns a stream's uncommitted events with the numbers first to last.
+func (d *Disk) stagedEvents(stream string, first, last int64) []*Record {
 	s := d.streams[nameOf(stream)]
 	if s == nil {
 		return nil
@@ -279,13 +279,13 @@ func (d *Disk) stagedOf(stream string, first, last int64) []*Record {
 // events fills the page with a stream's events numbered first to last, as of position at. If the page fills up, it sets
 // next to the event number to continue from.
 func (p *page) events(tx *bbolt.Tx, stream string, first, last, at int64, next *int64) error {
-	f, err := p.finder(tx, stream)
+	f, err := p.cursorFor(tx, stream)
 	if f == nil {
 		return err
 	}
 
 	// Find the first index entry to read. Track the entry before it, so that missing entries can be detected.
-	before := entry{last: -1, commit: -1}
+	before := indexEntry{last: -1, commit: -1}
 	e, ok, err := f.at(first)
 	if err == nil && (!ok || e.last < first) {
 		if ok {
@@ -307,7 +307,7 @@ func (p *page) events(tx *bbolt.Tx, stream string, first, last, at int64, next *
 			return err
 		}
 		matches := p.matches[:min(len(p.matches), p.limit-len(p.found))]
-		p.records(matches, false)
+		p.addCopies(matches, false)
 
 		if p.full() {
 			reached := p.found[len(p.found)-1].Number
@@ -321,8 +321,8 @@ func (p *page) events(tx *bbolt.Tx, stream string, first, last, at int64, next *
 	}
 
 	// The index has no more entries. It is damaged if the stream is known to have more of the requested events.
-	if err == nil && before.last < min(last, p.known) {
-		return p.gapError(before.last+1, p.known)
+	if err == nil && before.last < min(last, p.knownLast) {
+		return p.gapError(before.last+1, p.knownLast)
 	}
 	return err
 }
@@ -330,15 +330,15 @@ func (p *page) events(tx *bbolt.Tx, stream string, first, last, at int64, next *
 // eventsBackward fills the page with a stream's events from last down to first, as of position at. If the page fills
 // up, it sets next to the event number to continue from.
 func (p *page) eventsBackward(tx *bbolt.Tx, stream string, first, last, at int64, next *int64) error {
-	f, err := p.finder(tx, stream)
+	f, err := p.cursorFor(tx, stream)
 	if f == nil {
 		return err
 	}
 
 	// Track the entry after the current one, to detect gaps in the index. Its commit is -1 if there is none.
-	after := entry{commit: -1}
-	if last <= p.known {
-		after = entry{first: last + 1}
+	after := indexEntry{commit: -1}
+	if last <= p.knownLast {
+		after = indexEntry{first: last + 1}
 	}
 
 	for e, ok, err := f.at(last); ok || err != nil; e, ok, err = f.parse(f.c.Prev()) {
@@ -359,7 +359,7 @@ func (p *page) eventsBackward(tx *bbolt.Tx, stream string, first, last, at int64
 			return err
 		}
 		matches := p.matches[max(0, len(p.matches)-(p.limit-len(p.found))):]
-		p.records(matches, true)
+		p.addCopies(matches, true)
 
 		if p.full() {
 			reached := p.found[len(p.found)-1].Number
@@ -370,14 +370,14 @@ func (p *page) eventsBackward(tx *bbolt.Tx, stream string, first, last, at int64
 	}
 
 	if after.commit >= 0 {
-		return p.checkGap(&entry{last: -1, commit: -1}, &after)
+		return p.checkGap(&indexEntry{last: -1, commit: -1}, &after)
 	}
 	return nil
 }
 
 // checkGap returns an error if events are missing between two neighboring index entries, unless a scavenge may have
 // removed them. The index has no checksums, so without this check a damaged entry could silently hide events.
-func (p *page) checkGap(before, e *entry) error {
+func (p *page) checkGap(before, e *indexEntry) error {
 	if e.first == DeletedNumber || e.first <= before.last+1 || max(before.commit, 0) <= p.scavenged {
 		return nil
 	}
@@ -388,25 +388,25 @@ func (p *page) gapError(first, last int64) error {
 	return fmt.Errorf("%w: the index lacks events %d to %d of stream %q", ErrDamaged, first, last, p.name)
 }
 
-// finder returns a cursor over the index entries of a stream, or nil if the stream does not exist.
-func (p *page) finder(tx *bbolt.Tx, stream string) (*finder, error) {
+// cursorFor returns a cursor over the index entries of a stream, or nil if the stream does not exist.
+func (p *page) cursorFor(tx *bbolt.Tx, stream string) (*indexCursor, error) {
 	p.name = stream
 	id, err := streamID(tx, stream)
 	if err != nil || id == 0 {
 		return nil, err
 	}
-	return newFinder(tx, id), nil
+	return newIndexCursor(tx, id), nil
 }
 
 // match reads the block that the index entry e points to, and puts the stream's events numbered first to last in
 // p.matches. past is true if it stopped at a record that was committed after position at.
-func (p *page) match(f *finder, e *entry, first, last, at int64) (past bool, err error) {
+func (p *page) match(f *indexCursor, e *indexEntry, first, last, at int64) (past bool, err error) {
 	p.matches = p.matches[:0]
 	records, err := f.block(e.block)
 
 	reached := int64(-1)
 	for len(records) > 0 && err == nil {
-		var s stored
+		var s storedRecord
 		if s, records, err = nextStored(records); err != nil {
 			break
 		}
@@ -450,7 +450,7 @@ func (p *page) log(tx *bbolt.Tx, from Position, at int64, next *Position) error 
 		if err != nil {
 			return err
 		}
-		p.records(p.matches[:min(len(p.matches), p.limit-len(p.found))], false)
+		p.addCopies(p.matches[:min(len(p.matches), p.limit-len(p.found))], false)
 
 		if p.full() {
 			reached := p.found[len(p.found)-1].Position()
@@ -468,7 +468,7 @@ func (p *page) log(tx *bbolt.Tx, from Position, at int64, next *Position) error 
 // it sets next to the position to continue from.
 func (p *page) logBackward(tx *bbolt.Tx, before Position, at int64, next *Position) error {
 	c := tx.Bucket(bucketLog).Cursor()
-	if behind := (Position{Commit: at, Prepare: at}); behind.Before(before) {
+	if limit := (Position{Commit: at, Prepare: at}); limit.Before(before) {
 		before = Position{Commit: at, Prepare: at + 1} // includes all of commit at, since Prepare never exceeds Commit
 	}
 
@@ -477,7 +477,7 @@ func (p *page) logBackward(tx *bbolt.Tx, before Position, at int64, next *Positi
 		if _, err := p.matchLog(k, v, func(at Position) bool { return at.Before(before) }, at); err != nil {
 			return err
 		}
-		p.records(p.matches[max(0, len(p.matches)-(p.limit-len(p.found))):], true)
+		p.addCopies(p.matches[max(0, len(p.matches)-(p.limit-len(p.found))):], true)
 
 		if p.full() {
 			p.more, *next = true, p.found[len(p.found)-1].Position()
@@ -492,7 +492,7 @@ func (p *page) logBackward(tx *bbolt.Tx, before Position, at int64, next *Positi
 func (p *page) matchLog(k, v []byte, wanted func(Position) bool, at int64) (past bool, err error) {
 	records, err := openBlock(k, v)
 	for len(records) > 0 && err == nil {
-		var s stored
+		var s storedRecord
 		if s, records, err = nextStored(records); err != nil {
 			break
 		}

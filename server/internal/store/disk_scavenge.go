@@ -16,8 +16,8 @@ type diskScavenged struct {
 
 // scavengedBlock lists the records that a scavenge will remove from one block.
 type scavengedBlock struct {
-	at   Position
-	gone []uint16 // the indexes of the records to remove, or nil to remove the whole block
+	at      Position
+	removed []uint16 // the indexes of the records to remove, or nil to remove the whole block
 }
 
 // blocksPerStep is how many blocks are changed in one transaction.
@@ -44,13 +44,13 @@ func (d *Disk) Scavenge(drop func(*Record) (bool, error)) (Scavenged, error) {
 				return nil, err
 			}
 			if gone {
-				b.gone = append(b.gone, uint16(i))
+				b.removed = append(b.removed, uint16(i))
 			}
 		}
 
-		if len(b.gone) > 0 {
-			if len(b.gone) == len(p.found) {
-				b.gone = nil
+		if len(b.removed) > 0 {
+			if len(b.removed) == len(p.found) {
+				b.removed = nil
 			}
 			found.blocks = append(found.blocks, b)
 		}
@@ -68,7 +68,7 @@ func (p *page) block(tx *bbolt.Tx, at *Position, to int64, more *bool) error {
 
 	*at = parsePosition(k)
 	_, err := p.matchLog(k, v, func(Position) bool { return true }, Staged)
-	p.records(p.matches, false)
+	p.addCopies(p.matches, false)
 	return err
 }
 
@@ -81,7 +81,7 @@ func (s *diskScavenged) Apply() (more bool, err error) {
 
 	d := s.disk
 	d.scavenged.Store(s.to) // set before removing anything, or readers would mistake the missing records for damage
-	d.free.measure()
+	d.free.measureNext()
 	err = d.update(func(tx *bbolt.Tx) error {
 		for i := range s.blocks[:n] {
 			if err := s.blocks[i].apply(tx); err != nil {
@@ -110,32 +110,32 @@ func (b *scavengedBlock) apply(tx *bbolt.Tx) error {
 
 	kept := make([]byte, checksumSize, checksumSize+len(records))
 	entries := make(map[entryID]*keptEntry)
-	gone := b.gone
+	gone := b.removed
 	for i := 0; len(records) > 0; i++ {
-		var s stored
+		var s storedRecord
 		if s, records, err = nextStored(records); err != nil {
 			return err
 		}
 
-		goes := b.gone == nil
+		remove := b.removed == nil
 		if len(gone) > 0 && int(gone[0]) == i {
-			goes, gone = true, gone[1:]
+			remove, gone = true, gone[1:]
 		}
 
 		if s.kind == Event {
 			id := entryID{s.stream, s.number == DeletedNumber}
 			e := entries[id]
 			if e == nil {
-				e = &keptEntry{any: s.number}
+				e = &keptEntry{anyNumber: s.number}
 				entries[id] = e
 			}
-			if goes {
+			if remove {
 				e.changed = true
 			} else {
 				e.last, e.commit, e.kept = s.number, s.commit, true
 			}
 		}
-		if !goes {
+		if !remove {
 			kept = append(kept, s.raw...)
 		}
 	}
@@ -165,30 +165,30 @@ type entryID struct {
 
 // keptEntry tracks which events of an index entry survive a scavenge.
 type keptEntry struct {
-	any     int64 // the number of any event in the entry, used to find the entry in the index
-	changed bool  // at least one event is removed
-	kept    bool  // at least one event survives
-	last    int64
-	commit  int64
+	anyNumber int64 // the number of any event in the entry, used to find the entry in the index
+	changed   bool  // at least one event is removed
+	kept      bool  // at least one event survives
+	last      int64
+	commit    int64
 }
 
 // put updates the index entry to end at its last surviving event, or deletes the entry if no event survives.
 func (e *keptEntry) put(streams *bbolt.Bucket, stream uint64, block Position) error {
-	k, v := lastUpTo(streams.Cursor(), entryKey(stream, e.any))
+	k, v := lastUpTo(streams.Cursor(), entryKey(stream, e.anyNumber))
 	if k == nil {
 		return fmt.Errorf("%w: an event is missing from its stream", ErrDamaged)
 	}
-	is, err := parseEntry(k, v)
+	entry, err := parseEntry(k, v)
 	if err != nil {
 		return err
 	}
-	if is.stream != stream || is.block != block {
+	if entry.stream != stream || entry.block != block {
 		return fmt.Errorf("%w: an event is missing from its stream", ErrDamaged)
 	}
 
 	if !e.kept {
-		return streams.Delete(is.key())
+		return streams.Delete(entry.key())
 	}
-	is.last, is.commit = e.last, e.commit
-	return streams.Put(is.key(), is.value())
+	entry.last, entry.commit = e.last, e.commit
+	return streams.Put(entry.key(), entry.value())
 }

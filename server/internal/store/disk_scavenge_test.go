@@ -31,8 +31,8 @@ func (l *log) fill(stream string, first, n int64) {
 // positions stay valid, and the next run does the rest.
 func TestAScavengeThatIsNotFinished(t *testing.T) {
 	t.Parallel()
-	folder := t.TempDir()
-	d := openDisk(t, folder)
+	dir := t.TempDir()
+	d := openDisk(t, dir)
 	l := &log{t: t, Store: d, end: 100}
 	l.fill("a", 0, 3000)
 	l.fill("b", 0, 3)
@@ -45,7 +45,7 @@ func TestAScavengeThatIsNotFinished(t *testing.T) {
 	tip := d.Tip()
 	require.NoError(t, d.Close())
 
-	d = openDisk(t, folder)
+	d = openDisk(t, dir)
 	l.Store = d
 	require.Equal(t, tip, d.Tip())
 	require.Equal(t, tip.Commit, d.ScavengedTo())
@@ -90,14 +90,14 @@ func TestAScavengeThatCannotBeWritten(t *testing.T) {
 	require.NoError(t, d.Close())
 }
 
-// TestAScavengeMakesRoom checks that new events use the space of removed ones, so that the file does not grow.
-func TestAScavengeMakesRoom(t *testing.T) {
+// TestAScavengeFreesSpace checks that new events use the space of removed ones, so that the file does not grow.
+func TestAScavengeFreesSpace(t *testing.T) {
 	t.Parallel()
-	folder := t.TempDir()
-	d := openDisk(t, folder)
+	dir := t.TempDir()
+	d := openDisk(t, dir)
 	l := &log{t: t, Store: d, end: 100}
 	size := func() int64 {
-		info, err := os.Stat(filepath.Join(folder, store.DiskFile))
+		info, err := os.Stat(filepath.Join(dir, store.DiskFile))
 		require.NoError(t, err)
 		return info.Size()
 	}

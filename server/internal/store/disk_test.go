@@ -20,8 +20,8 @@ import (
 	"github.com/goeventstore/eventstore/server/internal/store"
 )
 
-// told returns a record as a short string.
-func told(r *store.Record) string {
+// describe returns a record as a short string.
+func describe(r *store.Record) string {
 	return fmt.Sprintf("%d %.40s %d %s %s %d %d %d %d bytes %x", r.Kind, r.Stream, r.Number, r.ID, r.Type, r.Commit, r.Prepare,
 		r.Created, len(r.Encoded), crc32.ChecksumIEEE(r.Encoded))
 }
@@ -31,7 +31,7 @@ func everything(tb testing.TB, s store.Store, at int64, streams ...string) []str
 	tb.Helper()
 	said := []string{fmt.Sprint(s.Tip(), s.ScavengedTo())}
 	say := func(r *store.Record) bool {
-		said = append(said, told(r))
+		said = append(said, describe(r))
 		return true
 	}
 	for _, name := range streams {
@@ -53,8 +53,8 @@ func TestDiskAndMemoryDoTheSame(t *testing.T) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
 			t.Parallel()
 			random := rand.New(rand.NewPCG(seed, 7))
-			folder := t.TempDir()
-			disk := openDisk(t, folder)
+			dir := t.TempDir()
+			disk := openDisk(t, dir)
 			defer func() { require.NoError(t, disk.Close()) }()
 			memory := store.NewMemory(100)
 			long := strings.Repeat("long", 100)
@@ -120,7 +120,7 @@ func TestDiskAndMemoryDoTheSame(t *testing.T) {
 					limit := 1 + random.IntN(2)*100
 					of := func(s store.Store) (found []string) {
 						left := 0
-						take := func(r *store.Record) bool { found = append(found, told(r)); left--; return left > 0 }
+						take := func(r *store.Record) bool { found = append(found, describe(r)); left--; return left > 0 }
 						left = limit
 						require.NoError(t, s.Events(name, first, first+20, at, take))
 						found, left = append(found, "and"), limit
@@ -161,7 +161,7 @@ func TestDiskAndMemoryDoTheSame(t *testing.T) {
 				}
 				if random.IntN(5) == 0 {
 					require.NoError(t, disk.Close())
-					disk = openDisk(t, folder)
+					disk = openDisk(t, dir)
 				}
 				require.Equal(t, everything(t, memory, memory.Tip().Commit, names...), everything(t, disk, disk.Tip().Commit, names...))
 			}
@@ -204,8 +204,8 @@ func TestACommitIsOnDiskWhenItReturns(t *testing.T) {
 // nothing.
 func TestACommitWhoseEndIsNotKnown(t *testing.T) {
 	t.Parallel()
-	folder := t.TempDir()
-	d := openDisk(t, folder)
+	dir := t.TempDir()
+	d := openDisk(t, dir)
 	l := &log{t: t, Store: d, end: 100}
 	l.stage("a", 0)
 	l.commit()
@@ -219,28 +219,28 @@ func TestACommitWhoseEndIsNotKnown(t *testing.T) {
 	require.Equal(t, []string{"0@a"}, l.forward(0, d.Tip().Commit))
 	require.Equal(t, store.Head{Last: 0, Meta: -1}, l.head("a", d.Tip().Commit))
 	require.NoError(t, d.Close())
-	l.Store = openDisk(t, folder)
+	l.Store = openDisk(t, dir)
 	require.Equal(t, []string{"0@a", "1@a", "0@b"}, l.forward(0, l.Tip().Commit))
 	require.NoError(t, l.Close())
 }
 
-func TestOneProcessOpensAFolder(t *testing.T) {
+func TestOneProcessOpensADirectory(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		folder := t.TempDir()
-		d := openDisk(t, folder)
-		_, err := store.OpenDisk(folder, 100)
-		require.EqualError(t, err, "the directory "+folder+" is already in use by this or another process")
+		dir := t.TempDir()
+		d := openDisk(t, dir)
+		_, err := store.OpenDisk(dir, 100)
+		require.EqualError(t, err, "the directory "+dir+" is already in use by this or another process")
 		require.NoError(t, d.Close())
-		require.NoError(t, openDisk(t, folder).Close())
-		files, err := filepath.Glob(filepath.Join(folder, "*"))
+		require.NoError(t, openDisk(t, dir).Close())
+		files, err := filepath.Glob(filepath.Join(dir, "*"))
 		require.NoError(t, err)
-		require.Equal(t, []string{filepath.Join(folder, store.DiskFile)}, files, "nothing else is left in the folder")
+		require.Equal(t, []string{filepath.Join(dir, store.DiskFile)}, files, "nothing else is left in the folder")
 	})
 }
 
-// TestUnknownFilesAreRefused checks the errors, and that the files do not change.
-func TestUnknownFilesAreRefused(t *testing.T) {
+// TestUnknownFilesAreRejected checks the errors, and that the files do not change.
+func TestUnknownFilesAreRejected(t *testing.T) {
 	t.Parallel()
 	change := func(do func(tx *bbolt.Tx) error) func(t *testing.T, path string) {
 		return func(t *testing.T, path string) {
@@ -276,13 +276,13 @@ func TestUnknownFilesAreRefused(t *testing.T) {
 		"the end of the log is missing": change(func(tx *bbolt.Tx) error { return tx.Bucket([]byte("state")).Delete([]byte("tip")) }),
 	} {
 		t.Run(says, func(t *testing.T) {
-			folder := t.TempDir()
-			path := filepath.Join(folder, store.DiskFile)
-			require.NoError(t, openDisk(t, folder).Close())
+			dir := t.TempDir()
+			path := filepath.Join(dir, store.DiskFile)
+			require.NoError(t, openDisk(t, dir).Close())
 			make(t, path)
 			before, err := os.ReadFile(path)
 			require.NoError(t, err)
-			_, err = store.OpenDisk(folder, 100)
+			_, err = store.OpenDisk(dir, 100)
 			require.ErrorContains(t, err, says)
 			require.ErrorContains(t, err, path)
 			after, err := os.ReadFile(path)

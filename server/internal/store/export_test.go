@@ -25,9 +25,9 @@ func (d *Disk) PageSize() int { return d.db.Info().PageSize }
 func (d *Disk) LeaveOutFreeList() { d.free.long, d.free.commits = true, 0 }
 
 // HasFreeList reports whether the file in a directory has a list of free pages.
-func HasFreeList(t *testing.T, folder string) bool {
+func HasFreeList(t *testing.T, dir string) bool {
 	t.Helper()
-	file, err := os.ReadFile(filepath.Join(folder, DiskFile))
+	file, err := os.ReadFile(filepath.Join(dir, DiskFile))
 	require.NoError(t, err)
 	return readPages(bytes.NewReader(file), int64(len(file))).freeList != noFreeList
 }

@@ -23,8 +23,8 @@ type IDs struct {
 	limit, size int
 	seed        maphash.Seed // random, so that clients cannot choose IDs that collide
 
-	ring        []remembered // sequence number n is at index n % len(ring); the length is a power of two
-	oldest, end uint32       // the cached entries have the sequence numbers in [oldest, end)
+	ring        []idEntry // sequence number n is at index n % len(ring); the length is a power of two
+	oldest, end uint32    // the cached entries have the sequence numbers in [oldest, end)
 
 	buckets    []bucket // the hash table, with one bucket for every four entries of the ring
 	prefetched uint64   // stores what Prefetch loads, so that the compiler does not optimize the load away
@@ -45,7 +45,7 @@ type bucket struct {
 	overflow uint64
 }
 
-type remembered struct {
+type idEntry struct {
 	id uuid.UUID
 	Place
 }
@@ -94,15 +94,15 @@ func (m *IDs) Add(id uuid.UUID, p Place) {
 	if m.Len() == len(m.ring) {
 		m.resize(2 * len(m.ring))
 	}
-	*m.at(m.end) = remembered{id, p}
-	m.fill(slot(hash, m.end))
+	*m.at(m.end) = idEntry{id, p}
+	m.insert(slot(hash, m.end))
 	m.end++
 	m.size += cost(p)
 
 	for m.size > m.limit {
 		r := m.at(m.oldest)
 		m.size -= cost(r.Place)
-		*r = remembered{}
+		*r = idEntry{}
 		m.oldest++
 	}
 }
@@ -121,7 +121,7 @@ func (m *IDs) TakeBack(mark uint32) {
 		m.end--
 		r := m.at(m.end)
 		m.size -= cost(r.Place)
-		*r = remembered{}
+		*r = idEntry{}
 	}
 	m.resize(len(m.ring)) // rebuild the hash table without the removed IDs
 }
@@ -133,7 +133,7 @@ func (m *IDs) hash(id uuid.UUID) uint32 { return uint32(maphash.Bytes(m.seed, id
 
 func slot(hash, sequence uint32) uint64 { return uint64(hash)<<32 | uint64(sequence) }
 
-func (m *IDs) at(sequence uint32) *remembered { return &m.ring[sequence&uint32(len(m.ring)-1)] }
+func (m *IDs) at(sequence uint32) *idEntry { return &m.ring[sequence&uint32(len(m.ring)-1)] }
 
 func (m *IDs) bucket(i uint32) *bucket { return &m.buckets[i&uint32(len(m.buckets)-1)] }
 
@@ -141,7 +141,7 @@ func (m *IDs) bucket(i uint32) *bucket { return &m.buckets[i&uint32(len(m.bucket
 func (m *IDs) live(slot uint64) bool { return slot != 0 && uint32(slot)-m.oldest < m.end-m.oldest }
 
 // lookup returns the cache entry for id, or nil if there is none.
-func (m *IDs) lookup(id uuid.UUID, hash uint32) *remembered {
+func (m *IDs) lookup(id uuid.UUID, hash uint32) *idEntry {
 	for i := hash; ; i++ {
 		b := m.bucket(i)
 		for _, s := range &b.slots {
@@ -157,8 +157,8 @@ func (m *IDs) lookup(id uuid.UUID, hash uint32) *remembered {
 	}
 }
 
-// fill inserts the slot value s into the hash table. It uses the first free slot, starting at the bucket for s's hash.
-func (m *IDs) fill(s uint64) {
+// insert adds the slot value s to the hash table. It uses the first free slot, starting at the bucket for s's hash.
+func (m *IDs) insert(s uint64) {
 	for i := uint32(s >> 32); ; i++ {
 		b := m.bucket(i)
 		for j := range b.slots {
@@ -174,7 +174,7 @@ func (m *IDs) fill(s uint64) {
 // resize rebuilds the ring and the hash table with capacity for n IDs. n must be a power of two.
 func (m *IDs) resize(n int) {
 	old := *m
-	m.ring = make([]remembered, n)
+	m.ring = make([]idEntry, n)
 	m.buckets = make([]bucket, n/4)
 
 	for sequence := m.oldest; sequence != m.end; sequence++ {
@@ -184,7 +184,7 @@ func (m *IDs) resize(n int) {
 	for i := range old.buckets {
 		for _, s := range &old.buckets[i].slots {
 			if m.live(s) {
-				m.fill(s)
+				m.insert(s)
 			}
 		}
 	}

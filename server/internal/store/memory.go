@@ -22,14 +22,14 @@ type Memory struct {
 	// Only the writer uses the following fields.
 	staged Tip
 	last   Position // the position of the last staged record
-	block  []Record // preallocated memory for the next records
+	slab   []Record // preallocated memory for the next records
 	recent *stream  // caches the last lookup, because a write looks up its stream several times
 }
 
-var errNoWayBack = errors.New("staged records in memory cannot be rolled back")
+var errNoRollback = errors.New("staged records in memory cannot be rolled back")
 
-// blockSize is how many records are allocated at once, to save allocations. Such a group is called a slab.
-const blockSize = 128
+// slabSize is how many records are allocated at once, to save allocations. Such a group is called a slab.
+const slabSize = 128
 
 // stream holds the events of one stream, ordered by event number. A tombstone, if any, comes last.
 type stream struct {
@@ -52,7 +52,7 @@ func (m *Memory) Tip() Tip { return *m.tip.Load() }
 func (m *Memory) Head(name string, at int64) (Head, error) {
 	find := m.find
 	if at == Staged {
-		find = m.findAgain
+		find = m.findCached
 	}
 	s := find(name)
 	if s == nil {
@@ -125,11 +125,11 @@ func (m *Memory) stage(r *Record) error {
 		}
 	}
 
-	if len(m.block) == 0 {
-		m.block = make([]Record, blockSize)
+	if len(m.slab) == 0 {
+		m.slab = make([]Record, slabSize)
 	}
-	stored := &m.block[0]
-	m.block = m.block[1:]
+	stored := &m.slab[0]
+	m.slab = m.slab[1:]
 	*stored = *r
 
 	if s != nil {
@@ -161,7 +161,7 @@ func (m *Memory) CommitTo(tip Tip) { m.tip.Store(&tip) }
 // acceptable because staging and committing fail only for records that are out of order.
 func (m *Memory) Rollback() error {
 	if tip := m.Tip(); m.staged != tip || m.last.Commit >= tip.End {
-		return errNoWayBack
+		return errNoRollback
 	}
 	return nil
 }
@@ -177,9 +177,9 @@ func (m *Memory) find(name string) *stream {
 	return s.(*stream)
 }
 
-// findAgain returns the named stream, or nil if it does not exist. Only the writer may call it, because it caches the
+// findCached returns the named stream, or nil if it does not exist. Only the writer may call it, because it caches the
 // last result without a lock.
-func (m *Memory) findAgain(name string) *stream {
+func (m *Memory) findCached(name string) *stream {
 	if m.recent != nil && m.recent.name == name {
 		return m.recent
 	}
@@ -193,7 +193,7 @@ func (m *Memory) findAgain(name string) *stream {
 
 // findOrAdd returns the named stream, and creates it if necessary. Only the writer may call it.
 func (m *Memory) findOrAdd(name string) *stream {
-	if s := m.findAgain(name); s != nil {
+	if s := m.findCached(name); s != nil {
 		return s
 	}
 
@@ -201,8 +201,8 @@ func (m *Memory) findOrAdd(name string) *stream {
 	m.streams.Store(s.name, s)
 
 	// Link a stream to its metastream, so that Head finds both with one lookup.
-	if of, ok := strings.CutPrefix(s.name, MetastreamPrefix); ok {
-		m.findOrAdd(of).meta.Store(s)
+	if base, ok := strings.CutPrefix(s.name, MetastreamPrefix); ok {
+		m.findOrAdd(base).meta.Store(s)
 	} else if meta := m.find(MetastreamPrefix + s.name); meta != nil {
 		s.meta.Store(meta)
 	}

@@ -63,7 +63,7 @@ func Salvage(ctx context.Context, from, to string) (*Salvaged, error) {
 	if s.to, err = OpenDisk(to, 0); err != nil {
 		return nil, err
 	}
-	s.to.salvages = true
+	s.to.allowGaps = true
 	if err = s.copyAll(); err == nil && s.Events == 0 {
 		err = fmt.Errorf("%s: no readable events", path)
 	}
@@ -85,13 +85,13 @@ type salvage struct {
 	scavenged int64
 	ahead     int64 // the position where an unfinished large append starts, or 0 if there is none
 
-	ranges []keyRange // the key ranges in which the log's tree of pages is damaged
-	found  []element  // the blocks in damaged key ranges that a scan of the file has recovered, sorted by key
-	copied int        // how many of the recovered blocks have been copied or skipped
-	bad    []keyRange // the key ranges of blocks that failed their checksum, in order
-	isBad  bool       // the previous block was damaged, and no intact block has followed yet
-	last   []byte     // the key of the last intact block
-	staged int        // how many bytes have been copied since the last commit
+	damagedRanges  []keyRange // the key ranges in which the log's tree of pages is damaged
+	recovered      []element  // the blocks in damaged key ranges that a scan of the file has recovered, sorted by key
+	copied         int        // how many of the recovered blocks have been copied or skipped
+	corruptRanges  []keyRange // the key ranges of blocks that failed their checksum, in order
+	inCorruptRange bool       // the previous block was damaged, and no intact block has followed yet
+	lastKey        []byte     // the key of the last intact block
+	stagedBytes    int        // how many bytes have been copied since the last commit
 }
 
 // keyRange is the range of keys [low, high). A nil high means that there is no upper limit.
@@ -119,16 +119,16 @@ func (s *salvage) findDamage() error {
 		free = s.pages.freePages()
 	} else {
 		s.report(errors.New("a meta page is damaged, so the last events may be missing"))
-		s.ranges = append(s.ranges, keyRange{low: positionKey(Position{Commit: s.tip.End})})
+		s.damagedRanges = append(s.damagedRanges, keyRange{low: positionKey(Position{Commit: s.tip.End})})
 	}
 
 	t := treeReader{pageFile: s.pages, visit: func(*element) error { return s.ctx.Err() }}
-	t.lost = func(low, high []byte, err error) error {
-		s.ranges = append(s.ranges, keyRange{bytes.Clone(low), bytes.Clone(high)})
+	t.onDamage = func(low, high []byte, err error) error {
+		s.damagedRanges = append(s.damagedRanges, keyRange{bytes.Clone(low), bytes.Clone(high)})
 		s.report(err)
 		return nil
 	}
-	if err := t.bucket(bucketLog); err != nil || len(s.ranges) == 0 {
+	if err := t.bucket(bucketLog); err != nil || len(s.damagedRanges) == 0 {
 		return err
 	}
 
@@ -147,21 +147,21 @@ func (s *salvage) findDamage() error {
 
 		all, isLeaf, _ := elements(page)
 		for _, e := range all {
-			if _, err := openBlock(e.key, e.value); isLeaf && err == nil && contains(s.ranges, e.key) {
-				s.found = append(s.found, element{key: bytes.Clone(e.key), value: bytes.Clone(e.value)})
+			if _, err := openBlock(e.key, e.value); isLeaf && err == nil && contains(s.damagedRanges, e.key) {
+				s.recovered = append(s.recovered, element{key: bytes.Clone(e.key), value: bytes.Clone(e.value)})
 			}
 		}
 	}
 
 	// The scan may find several versions of a block. Keep the shortest, because only a scavenge rewrites a block, and
 	// it makes the block shorter.
-	slices.SortFunc(s.found, func(a, b element) int {
+	slices.SortFunc(s.recovered, func(a, b element) int {
 		if c := bytes.Compare(a.key, b.key); c != 0 {
 			return c
 		}
 		return len(a.value) - len(b.value)
 	})
-	s.found = slices.CompactFunc(s.found, func(a, b element) bool { return bytes.Equal(a.key, b.key) })
+	s.recovered = slices.CompactFunc(s.recovered, func(a, b element) bool { return bytes.Equal(a.key, b.key) })
 	return nil
 }
 
@@ -170,7 +170,7 @@ func (p *pageFile) freePages() map[uint64]bool {
 	free := make(map[uint64]bool)
 	ids, _ := p.readFreeList()
 	for at := 0; at < len(ids); at += 8 {
-		free[number(ids, at)] = true
+		free[uint64At(ids, at)] = true
 	}
 	return free
 }
@@ -185,9 +185,9 @@ func (s *salvage) report(err error) {
 
 // copyAll copies every readable block to the new database in log order, and then writes that database's state.
 func (s *salvage) copyAll() error {
-	t := treeReader{pageFile: s.pages, lost: func(_, _ []byte, _ error) error { return nil }}
+	t := treeReader{pageFile: s.pages, onDamage: func(_, _ []byte, _ error) error { return nil }}
 	t.visit = func(e *element) error {
-		if err := s.copyFound(e.key); err != nil {
+		if err := s.copyRecovered(e.key); err != nil {
 			return err
 		}
 		return s.copyBlock(e.key, e.value)
@@ -196,18 +196,18 @@ func (s *salvage) copyAll() error {
 		return err
 	}
 
-	if err := s.copyFound(nil); err != nil {
+	if err := s.copyRecovered(nil); err != nil {
 		return err
 	}
-	s.endBad(nil)
+	s.endCorruptRange(nil)
 	return s.writeState()
 }
 
-// copyFound copies the blocks that the file scan recovered and whose keys are less than the given key. A nil key copies
-// all remaining blocks.
-func (s *salvage) copyFound(before []byte) error {
-	for ; s.copied < len(s.found); s.copied++ {
-		e := s.found[s.copied]
+// copyRecovered copies the blocks that the file scan recovered and whose keys are less than the given key. A nil key
+// copies all remaining blocks.
+func (s *salvage) copyRecovered(before []byte) error {
+	for ; s.copied < len(s.recovered); s.copied++ {
+		e := s.recovered[s.copied]
 		if before != nil && bytes.Compare(e.key, before) >= 0 {
 			if bytes.Equal(e.key, before) {
 				s.copied++ // skip the duplicate, because the caller copies the block with this key
@@ -221,23 +221,23 @@ func (s *salvage) copyFound(before []byte) error {
 	return nil
 }
 
-// endBad records and reports the preceding run of damaged blocks, if there is one. next is the key of the intact block
-// that ends the run, or nil at the end of the log.
-func (s *salvage) endBad(next []byte) {
-	if !s.isBad {
+// endCorruptRange records and reports the preceding run of damaged blocks, if there is one. next is the key of the
+// intact block that ends the run, or nil at the end of the log.
+func (s *salvage) endCorruptRange(next []byte) {
+	if !s.inCorruptRange {
 		return
 	}
 
-	s.isBad = false
-	r := keyRange{low: append(bytes.Clone(s.last), 0), high: bytes.Clone(next)}
-	s.bad = append(s.bad, r)
+	s.inCorruptRange = false
+	r := keyRange{low: append(bytes.Clone(s.lastKey), 0), high: bytes.Clone(next)}
+	s.corruptRanges = append(s.corruptRanges, r)
 
 	where := "the records"
 	switch {
-	case s.last != nil && next != nil:
-		where += fmt.Sprintf(" between positions %v and %v", parsePosition(s.last), parsePosition(next))
-	case s.last != nil:
-		where += fmt.Sprintf(" after position %v", parsePosition(s.last))
+	case s.lastKey != nil && next != nil:
+		where += fmt.Sprintf(" between positions %v and %v", parsePosition(s.lastKey), parsePosition(next))
+	case s.lastKey != nil:
+		where += fmt.Sprintf(" after position %v", parsePosition(s.lastKey))
 	case next != nil:
 		where += fmt.Sprintf(" before position %v", parsePosition(next))
 	}
@@ -258,22 +258,22 @@ func (s *salvage) copyBlock(key, value []byte) error {
 
 	records, err := openBlock(key, value)
 	if err != nil { // do not use the key, which may be damaged too
-		s.isBad = true
+		s.inCorruptRange = true
 		return nil //nolint:nilerr // endBad reports it
 	}
-	s.endBad(key)
-	s.last = append(s.last[:0], key...)
+	s.endCorruptRange(key)
+	s.lastKey = append(s.lastKey[:0], key...)
 
 	for len(records) > 0 {
-		var one stored
-		if one, records, err = nextStored(records); err != nil {
+		var stored storedRecord
+		if stored, records, err = nextStored(records); err != nil {
 			s.report(err)
 			return nil
 		}
 
 		r := Record{
-			Kind: one.kind, Stream: string(one.name), Number: one.number, ID: uuid.UUID(one.id), Type: string(one.typ),
-			Commit: one.commit, Prepare: one.prepare, Created: one.created, Encoded: bytes.Clone(one.encoded),
+			Kind: stored.kind, Stream: string(stored.name), Number: stored.number, ID: uuid.UUID(stored.id), Type: string(stored.typ),
+			Commit: stored.commit, Prepare: stored.prepare, Created: stored.created, Encoded: bytes.Clone(stored.encoded),
 		}
 		switch err := s.to.Stage(r.Commit+1, r); {
 		case errors.Is(err, ErrOrder): // the scan recovered this block from a commit that never completed
@@ -287,10 +287,10 @@ func (s *salvage) copyBlock(key, value []byte) error {
 		}
 	}
 
-	if s.staged += len(value); s.staged < bytesPerCommit {
+	if s.stagedBytes += len(value); s.stagedBytes < bytesPerCommit {
 		return nil
 	}
-	s.staged = 0
+	s.stagedBytes = 0
 	return s.to.Commit()
 }
 
@@ -298,7 +298,7 @@ func (s *salvage) copyBlock(key, value []byte) error {
 // the start of an unfinished append.
 func (s *salvage) readState() error {
 	s.tip, s.scavenged = Tip{Commit: -1}, -1
-	t := treeReader{pageFile: s.pages, lost: func(_, _ []byte, err error) error { s.report(err); return nil }}
+	t := treeReader{pageFile: s.pages, onDamage: func(_, _ []byte, err error) error { s.report(err); return nil }}
 	t.visit = func(e *element) error {
 		switch {
 		case bytes.Equal(e.key, keyTip) && len(e.value) == positionSize:
@@ -344,18 +344,18 @@ func (s *salvage) findLost() error {
 	}
 
 	gaps := make(map[uint64][]Gap) // keyed by the numeric stream ID
-	t := treeReader{pageFile: s.pages, lost: func(_, _ []byte, _ error) error { return nil }}
+	t := treeReader{pageFile: s.pages, onDamage: func(_, _ []byte, _ error) error { return nil }}
 	t.visit = func(e *element) error {
-		is, err := parseEntry(e.key, e.value)
-		if err != nil || !s.hasLost(positionKey(is.block)) {
+		entry, err := parseEntry(e.key, e.value)
+		if err != nil || !s.isLost(positionKey(entry.block)) {
 			return s.ctx.Err()
 		}
 
-		all := gaps[is.stream]
-		if n := len(all); n > 0 && all[n-1].Last+1 == is.first {
-			all[n-1].Last = is.last
+		all := gaps[entry.stream]
+		if n := len(all); n > 0 && all[n-1].Last+1 == entry.first {
+			all[n-1].Last = entry.last
 		} else {
-			gaps[is.stream] = append(all, Gap{First: is.first, Last: is.last})
+			gaps[entry.stream] = append(all, Gap{First: entry.first, Last: entry.last})
 		}
 		return nil
 	}
@@ -377,12 +377,14 @@ func (s *salvage) findLost() error {
 	return t.bucket(bucketNames)
 }
 
-// hasLost reports whether the block with this key could not be recovered, because it is corrupt or was not found.
-func (s *salvage) hasLost(key []byte) bool {
-	i := sort.Search(len(s.bad), func(i int) bool { return s.bad[i].high == nil || bytes.Compare(key, s.bad[i].high) < 0 })
-	if i < len(s.bad) && s.bad[i].has(key) {
+// isLost reports whether the block with this key could not be recovered, because it is corrupt or was not found.
+func (s *salvage) isLost(key []byte) bool {
+	i := sort.Search(len(s.corruptRanges), func(i int) bool {
+		return s.corruptRanges[i].high == nil || bytes.Compare(key, s.corruptRanges[i].high) < 0
+	})
+	if i < len(s.corruptRanges) && s.corruptRanges[i].has(key) {
 		return true
 	}
-	_, found := slices.BinarySearchFunc(s.found, key, func(e element, key []byte) int { return bytes.Compare(e.key, key) })
-	return !found && contains(s.ranges, key)
+	_, found := slices.BinarySearchFunc(s.recovered, key, func(e element, key []byte) int { return bytes.Compare(e.key, key) })
+	return !found && contains(s.damagedRanges, key)
 }

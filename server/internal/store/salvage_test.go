@@ -34,7 +34,7 @@ func salvaged(t *testing.T, file []byte) (result *store.Salvaged, events map[str
 	for i := range 12 {                                // the streams have the same events as the log
 		name := fmt.Sprint("s", i)
 		require.NoError(t, d.Events(name, 0, store.DeletedNumber, d.Tip().Commit, func(r *store.Record) bool {
-			require.Equal(t, events[fmt.Sprintf("%d@%s", r.Number, name)], told(r))
+			require.Equal(t, events[fmt.Sprintf("%d@%s", r.Number, name)], describe(r))
 			return true
 		}))
 	}
@@ -47,7 +47,7 @@ func eventsOf(t *testing.T, d *store.Disk) map[string]string {
 	t.Helper()
 	events := make(map[string]string)
 	require.NoError(t, d.Log(store.Position{}, d.Tip().Commit, func(r *store.Record) bool {
-		events[fmt.Sprintf("%d@%s", r.Number, r.Stream)] = told(r)
+		events[fmt.Sprintf("%d@%s", r.Number, r.Stream)] = describe(r)
 		return true
 	}))
 	return events
@@ -62,18 +62,18 @@ func TestSalvageSavesWhatCanBeRead(t *testing.T) {
 	require.NoError(t, err)
 	require.Equal(t, 12*8+1-4*5, len(all), "four streams have lost 5 events in a scavenge") //nolint:testifylint // Len would print all
 	random := rand.New(rand.NewPCG(1, 2))
-	saved, refused := 0, 0
+	saved, rejected := 0, 0
 	// check returns the numbers of lost events, and of those that are not reported.
 	check := func(file []byte, what string) (lost, unreported int) {
 		result, events, err := salvaged(t, file)
 		if err != nil {
 			require.ErrorContains(t, err, "no readable events", what)
-			refused++
+			rejected++
 			return len(all), 0
 		}
-		for name, is := range events {
+		for name, got := range events {
 			if want, known := all[name]; known {
-				require.Equal(t, want, is, what)
+				require.Equal(t, want, got, what)
 			} else { // the scavenge had removed it
 				require.Regexp(t, "^[0-4]@s(0|1|10|11)$", name, what)
 			}
@@ -113,5 +113,5 @@ func TestSalvageSavesWhatCanBeRead(t *testing.T) {
 			check(m.file[:page*m.pageSize], fmt.Sprint("cut before page ", page))
 		}
 	}
-	t.Logf("%d events are saved; %d files have no events", saved, refused)
+	t.Logf("%d events are saved; %d files have no events", saved, rejected)
 }

@@ -8,9 +8,9 @@ type scavenged struct {
 
 // replacement holds the new content for the part of a list that a scavenge has examined.
 type replacement struct {
-	list  *list
-	by    *entries
-	first int // the index of the first record that the scavenge has not examined
+	list    *list
+	content *entries
+	first   int // the index of the first record that the scavenge has not examined
 }
 
 // listsPerStep is how many lists one call of Apply replaces, so that the writer is not delayed for long.
@@ -19,16 +19,16 @@ const listsPerStep = 256
 // Scavenge implements Store.
 func (m *Memory) Scavenge(drop func(*Record) (bool, error)) (Scavenged, error) {
 	log := m.log.upTo(m.Tip().Commit)
-	found := search{moved: make(map[*Record]*Record), streams: make(map[*stream]struct{})}
+	found := scavengeScan{moved: make(map[*Record]*Record), streams: make(map[*stream]struct{})}
 
 	kept := make([]*Record, 0, log.n)
-	block := make([]*Record, 0, blockSize)
+	block := make([]*Record, 0, slabSize)
 	for i := range log.n {
-		if block = append(block, log.at(i)); len(block) < blockSize && i < log.n-1 {
+		if block = append(block, log.at(i)); len(block) < slabSize && i < log.n-1 {
 			continue
 		}
 		var err error
-		if kept, err = found.block(m, block, kept, drop); err != nil {
+		if kept, err = found.filterSlab(m, block, kept, drop); err != nil {
 			return nil, err
 		}
 		block = block[:0]
@@ -48,7 +48,7 @@ func (m *Memory) Scavenge(drop func(*Record) (bool, error)) (Scavenged, error) {
 
 	for stream := range found.streams {
 		events := stream.events.upTo(s.at)
-		s.lists = append(s.lists, replacement{&stream.events, found.kept(events, s.at), events.n})
+		s.lists = append(s.lists, replacement{&stream.events, found.survivors(events, s.at), events.n})
 	}
 	return s, nil
 }
@@ -62,14 +62,14 @@ func (m *Memory) ScavengedTo() int64 {
 	return scavenged
 }
 
-// search tracks which records an in-memory scavenge removes or copies, and which streams are affected.
-type search struct {
+// scavengeScan tracks which records an in-memory scavenge removes or copies, and which streams are affected.
+type scavengeScan struct {
 	moved   map[*Record]*Record // maps a record to its copy, or to nil if the record is removed
 	streams map[*stream]struct{}
 }
 
-// block calls drop for each record of one slab, and appends the records that stay to kept.
-func (s *search) block(m *Memory, records, kept []*Record, drop func(*Record) (bool, error)) ([]*Record, error) {
+// filterSlab calls drop for each record of one slab, and appends the records that stay to kept.
+func (s *scavengeScan) filterSlab(m *Memory, records, kept []*Record, drop func(*Record) (bool, error)) ([]*Record, error) {
 	first, size := len(kept), 0
 	for _, r := range records {
 		gone, err := drop(r)
@@ -108,8 +108,8 @@ func (s *search) block(m *Memory, records, kept []*Record, drop func(*Record) (b
 	return kept, nil
 }
 
-// kept builds a stream's new event list, without the removed events and pointing to the copies of moved events.
-func (s *search) kept(events records, at int64) *entries {
+// survivors builds a stream's new event list, without the removed events and pointing to the copies of moved events.
+func (s *scavengeScan) survivors(events records, at int64) *entries {
 	kept := &entries{scavenged: at}
 	for i := range events.n {
 		r := events.at(i)
@@ -129,7 +129,7 @@ func (s *scavenged) Apply() (more bool, err error) {
 	n := min(listsPerStep, len(s.lists))
 	for _, l := range s.lists[:n] {
 		all, _ := l.list.all()
-		e := l.by
+		e := l.content
 		for i := l.first; i < all.n; i++ {
 			e = e.withRecord(all.at(i))
 		}

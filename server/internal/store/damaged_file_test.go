@@ -17,25 +17,25 @@ import (
 	"github.com/goeventstore/eventstore/server/internal/store"
 )
 
-// look is the result of one method.
-type look struct {
-	what string
-	told []string
-	err  error
+// readResult is the result of one method.
+type readResult struct {
+	what    string
+	records []string
+	err     error
 }
 
-// looks calls all reading methods of a store for a position.
-func looks(s store.Store, names []string, at int64) (all []look) {
+// readAll calls all reading methods of a store for a position.
+func readAll(s store.Store, names []string, at int64) (all []readResult) {
 	add := func(what string, read func(take func(*store.Record) bool) error) {
-		l := look{what: what}
-		l.err = read(func(r *store.Record) bool { l.told = append(l.told, told(r)); return true })
+		l := readResult{what: what}
+		l.err = read(func(r *store.Record) bool { l.records = append(l.records, describe(r)); return true })
 		all = append(all, l)
 	}
 	for _, name := range names {
 		h, err := s.Head(name, at)
-		l := look{"the head of " + name, []string{fmt.Sprintf("%+v", h)}, err}
+		l := readResult{"the head of " + name, []string{fmt.Sprintf("%+v", h)}, err}
 		if err != nil {
-			l.told = nil
+			l.records = nil
 		}
 		all = append(all, l)
 		add(name, func(take func(*store.Record) bool) error { return s.Events(name, 0, store.DeletedNumber, at, take) })
@@ -56,7 +56,7 @@ type image struct {
 	file     []byte
 	pageSize int
 	names    []string
-	told     map[store.Tip][]look
+	results  map[store.Tip][]readResult
 }
 
 // imageKind says how a file was made.
@@ -71,10 +71,10 @@ const (
 func newImage(t *testing.T, kind imageKind) image {
 	t.Helper()
 	killed := kind == killedImage
-	folder := t.TempDir()
-	d := openDisk(t, folder)
+	dir := t.TempDir()
+	d := openDisk(t, dir)
 	l := &log{t: t, Store: d, end: 100}
-	m := image{told: make(map[store.Tip][]look)}
+	m := image{results: make(map[store.Tip][]readResult)}
 	for i := range 12 {
 		m.names = append(m.names, fmt.Sprint("s", i))
 	}
@@ -92,19 +92,19 @@ func newImage(t *testing.T, kind imageKind) image {
 	if kind != fullImage {
 		l.scavenge(func(r *store.Record) bool { return r.Stream < "s2" && r.Number < 5 })
 	}
-	m.told[d.Tip()] = looks(d, m.names, d.Tip().Commit)
+	m.results[d.Tip()] = readAll(d, m.names, d.Tip().Commit)
 	if killed {
 		d.LeaveOutFreeList()
 	}
 	l.stage("s1", 8)
 	l.commit()
-	m.told[d.Tip()] = looks(d, m.names, d.Tip().Commit)
+	m.results[d.Tip()] = readAll(d, m.names, d.Tip().Commit)
 	m.pageSize = d.PageSize()
 	if !killed {
 		require.NoError(t, d.Close())
 	}
 	var err error
-	m.file, err = os.ReadFile(filepath.Join(folder, store.DiskFile))
+	m.file, err = os.ReadFile(filepath.Join(dir, store.DiskFile))
 	require.NoError(t, err)
 	if killed {
 		require.NoError(t, d.Close())
@@ -188,13 +188,13 @@ func damageEachPage(t *testing.T, m image) {
 // open opens a damaged image and returns what happened.
 func (m *image) open(t *testing.T, file []byte) string {
 	t.Helper()
-	folder := t.TempDir()
-	path := filepath.Join(folder, store.DiskFile)
+	dir := t.TempDir()
+	path := filepath.Join(dir, store.DiskFile)
 	require.NoError(t, os.WriteFile(path, file, 0o600))
-	d, err := store.OpenDisk(folder, 100)
+	d, err := store.OpenDisk(dir, 100)
 	if err != nil {
 		require.ErrorIs(t, err, store.ErrDamaged)
-		require.ErrorContains(t, err, folder)
+		require.ErrorContains(t, err, dir)
 		left, err := os.ReadFile(path)
 		require.NoError(t, err)
 		require.True(t, bytes.Equal(file, left), "a refused file is left as it was")
@@ -203,15 +203,15 @@ func (m *image) open(t *testing.T, file []byte) string {
 	}
 	defer func() { require.NoError(t, d.Close()) }()
 	tip := d.Tip()
-	is := m.compare(t, d, tip)
+	outcome := m.compare(t, d, tip)
 	for _, name := range []string{"s5", "s0", "new"} {
 		if err := write(d, name); err != nil {
 			require.ErrorIs(t, err, store.ErrDamaged)
 			require.NoError(t, d.Rollback())
 		}
 	}
-	require.Equal(t, is, m.compare(t, d, tip), "behind a write")
-	return is
+	require.Equal(t, outcome, m.compare(t, d, tip), "behind a write")
+	return outcome
 }
 
 // write adds an event to a stream.
@@ -230,20 +230,20 @@ func write(d *store.Disk, name string) error {
 // compare compares a damaged image with the original.
 func (m *image) compare(t *testing.T, d *store.Disk, tip store.Tip) string {
 	t.Helper()
-	want := m.told[tip]
+	want := m.results[tip]
 	require.NotNil(t, want, "of another moment: %v", tip)
-	is := "whole"
-	for i, got := range looks(d, m.names, tip.Commit) {
+	outcome := "whole"
+	for i, got := range readAll(d, m.names, tip.Commit) {
 		if got.err == nil {
 			require.Equal(t, want[i], got)
 			continue
 		}
-		is = "errors"
+		outcome = "errors"
 		require.ErrorIs(t, got.err, store.ErrDamaged)
-		if len(got.told) > 0 { // the records before the error have to be right
-			require.LessOrEqual(t, len(got.told), len(want[i].told))
-			require.Equal(t, want[i].told[:len(got.told)], got.told)
+		if len(got.records) > 0 { // the records before the error have to be right
+			require.LessOrEqual(t, len(got.records), len(want[i].records))
+			require.Equal(t, want[i].records[:len(got.records)], got.records)
 		}
 	}
-	return is
+	return outcome
 }
