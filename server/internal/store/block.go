@@ -92,7 +92,11 @@ func nextStored(records []byte) (s storedRecord, rest []byte, err error) {
 	s.raw, rest = records[:size], records[size:]
 	s.kind = Kind(s.raw[4])
 	number := func(i int) int64 { return int64(binary.BigEndian.Uint64(s.raw[5+8*i:])) }
-	s.stream, s.number, s.commit, s.prepare, s.created = uint64(number(0)), number(1), number(2), number(3), number(4)
+	s.stream = uint64(number(0))
+	s.number = number(1)
+	s.commit = number(2)
+	s.prepare = number(3)
+	s.created = number(4)
 	s.id = s.raw[recordFixed-16 : recordFixed]
 
 	var ok1, ok2 bool
@@ -142,9 +146,11 @@ func parseEntry(key, value []byte) (e indexEntry, err error) {
 		return e, fmt.Errorf("%w: invalid entry %x in the stream index", ErrDamaged, key)
 	}
 
-	e.stream, e.first = binary.BigEndian.Uint64(key), int64(binary.BigEndian.Uint64(key[8:]))
+	e.stream = binary.BigEndian.Uint64(key)
+	e.first = int64(binary.BigEndian.Uint64(key[8:]))
 	e.block = parsePosition(value)
-	e.last, e.commit = int64(binary.BigEndian.Uint64(value[16:])), int64(binary.BigEndian.Uint64(value[24:]))
+	e.last = int64(binary.BigEndian.Uint64(value[16:]))
+	e.commit = int64(binary.BigEndian.Uint64(value[24:]))
 	if e.first < 0 || e.last < e.first {
 		return e, fmt.Errorf("%w: invalid entry %x in the stream index", ErrDamaged, key)
 	}
@@ -184,7 +190,10 @@ type blockWriter struct {
 // newBlockWriter returns a blockWriter that writes to tx and reuses buf as its encoding buffer.
 func newBlockWriter(tx *bbolt.Tx, buf []byte) *blockWriter {
 	w := &blockWriter{
-		log: tx.Bucket(bucketLog), streams: tx.Bucket(bucketStreams), names: tx.Bucket(bucketNames), buf: buf[:0],
+		log:     tx.Bucket(bucketLog),
+		streams: tx.Bucket(bucketStreams),
+		names:   tx.Bucket(bucketNames),
+		buf:     buf[:0],
 	}
 	w.log.FillPercent = 1 // blocks are only appended, so pages need no free space for later inserts
 	return w
@@ -213,12 +222,14 @@ func (w *blockWriter) add(r stagedRecord) error {
 		case s.open:
 			s.entry.last, s.entry.commit = e.last, e.commit
 		default:
-			s.entry, s.open = e, true
+			s.entry = e
+			s.open = true
 			w.openStreams = append(w.openStreams, s)
 		}
 	}
 
-	if w.buf = appendStored(w.buf, r.Record, id); len(w.buf)-w.start >= blockBytes {
+	w.buf = appendStored(w.buf, r.Record, id)
+	if len(w.buf)-w.start >= blockBytes {
 		return w.flush()
 	}
 	return nil
@@ -319,8 +330,10 @@ func (p *page) allocate(n, size int) ([]Record, []byte) {
 		p.buf = make([]byte, 0, max(size, 2*cap(p.buf)))
 	}
 
-	copies, buf := p.recordBuf[len(p.recordBuf):len(p.recordBuf)+n], p.buf[len(p.buf):len(p.buf):len(p.buf)+size]
-	p.recordBuf, p.buf = p.recordBuf[:len(p.recordBuf)+n], p.buf[:len(p.buf)+size]
+	copies := p.recordBuf[len(p.recordBuf) : len(p.recordBuf)+n]
+	buf := p.buf[len(p.buf) : len(p.buf) : len(p.buf)+size]
+	p.recordBuf = p.recordBuf[:len(p.recordBuf)+n]
+	p.buf = p.buf[:len(p.buf)+size]
 	return copies, buf
 }
 

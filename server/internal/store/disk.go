@@ -270,7 +270,8 @@ func (d *Disk) update(change func(*bbolt.Tx) error) error {
 		err = fmt.Errorf("write %s: %w", d.path, err)
 	}
 
-	if readErr != nil || (id > 0 && reached >= id) {
+	mayBeStored := readErr != nil || (id > 0 && reached >= id)
+	if mayBeStored {
 		d.fatal = fmt.Errorf("%w: the last write may or may not be stored, and nothing can be written until the database is reopened", err)
 		return d.fatal
 	}

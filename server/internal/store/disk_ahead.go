@@ -106,7 +106,8 @@ func (d *Disk) FinishAhead(end int64) error {
 
 	d.heads.committed(map[headName]*stagedStream{a.name: a.stream})
 	d.tip.Store(&tip)
-	d.staged, d.last = tip, Position{end - 1, end - 1}
+	d.staged = tip
+	d.last = Position{end - 1, end - 1}
 	*a = ahead{}
 	return nil
 }

@@ -64,11 +64,10 @@ func (d *Disk) compact(stop <-chan struct{}) error {
 		return err
 	}
 
-	err = d.file.copyPermissions(file)
-	if err == nil {
-		err = d.read(func(tx *bbolt.Tx) error { return copyBuckets(db, tx, stop) })
+	if err := d.file.copyPermissions(file); err != nil {
+		return errors.Join(err, db.Close())
 	}
-	if err != nil {
+	if err := d.read(func(tx *bbolt.Tx) error { return copyBuckets(db, tx, stop) }); err != nil {
 		return errors.Join(err, db.Close())
 	}
 
@@ -122,7 +121,8 @@ func copyBuckets(to *guardedDB, from *bbolt.Tx, stop <-chan struct{}) error {
 				if err := b.Put(k, v); err != nil {
 					return err
 				}
-				last, size = k, size+len(k)+len(v)+entryOverhead
+				last = k
+				size += len(k) + len(v) + entryOverhead
 			}
 			return b.SetSequence(source.Sequence())
 		}
@@ -157,7 +157,9 @@ func (d *Disk) replace(db *guardedDB, file *diskFile, from, to string) error {
 		return err
 	}
 	file.path = d.path
-	d.db, d.file, d.free = db, file, freeList{}
+	d.db = db
+	d.file = file
+	d.free = freeList{}
 	return nil
 }
 
@@ -179,7 +181,9 @@ func (d *Disk) replaceClosed(next *guardedDB, from, to string) error {
 		var db *guardedDB
 		var file *diskFile
 		if db, file, err = openBolt(d.path, info.Size()); err == nil {
-			d.db, d.file, d.free = db, file, freeList{}
+			d.db = db
+			d.file = file
+			d.free = freeList{}
 			return renameErr
 		}
 	}

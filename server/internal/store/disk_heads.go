@@ -21,7 +21,8 @@ var noHead = head{last: -1, commit: -1}
 
 // addEvent advances the head to r, which is the stream's next event or its tombstone.
 func (h *head) addEvent(r *Record) {
-	if h.commit = r.Commit; r.Number == DeletedNumber {
+	h.commit = r.Commit
+	if r.Number == DeletedNumber {
 		h.tombstoned = true
 	} else {
 		h.last = r.Number
@@ -160,7 +161,8 @@ func (d *Disk) headOf(name headName, at int64) (h head, err error) {
 		}
 
 		h = latest
-		if at = max(at, d.scavenged.Load()); h.commit > at {
+		at = max(at, d.scavenged.Load())
+		if h.commit > at {
 			return f.asOf(&h, at)
 		}
 		return nil
@@ -221,7 +223,8 @@ func (f *indexCursor) last(h *head) error {
 		e, ok, err = f.at(DeletedNumber - 1)
 	}
 	if ok {
-		h.last, h.commit = e.last, max(h.commit, e.commit)
+		h.last = e.last
+		h.commit = max(h.commit, e.commit)
 	}
 	return err
 }

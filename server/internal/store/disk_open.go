@@ -80,8 +80,14 @@ func OpenDisk(dir string, start int64) (*Disk, error) {
 	}
 
 	d := &Disk{
-		path: file.path, db: db, file: file, isNew: isNew, commit: (*bbolt.Tx).Commit, rename: os.Rename,
-		renamesOpen: runtime.GOOS != "windows", streams: make(map[headName]*stagedStream),
+		path:        file.path,
+		db:          db,
+		file:        file,
+		isNew:       isNew,
+		commit:      (*bbolt.Tx).Commit,
+		rename:      os.Rename,
+		renamesOpen: runtime.GOOS != "windows",
+		streams:     make(map[headName]*stagedStream),
 	}
 	if size, err := file.freeListSize(db); err == nil {
 		d.free.opened(size)
@@ -192,8 +198,10 @@ func syncDir(dir string) error {
 // openBolt opens and locks a bbolt file for writing. size is the file's current size.
 func openBolt(path string, size int64) (*guardedDB, *diskFile, error) {
 	options := bbolt.Options{
-		FreelistType: bbolt.FreelistMapType, NoStatistics: true, InitialMmapSize: mapSize(size),
-		NoFreelistSync: true, // otherwise, Open might write before diskFile.syncMeta has made the last commit durable
+		FreelistType:    bbolt.FreelistMapType,
+		NoStatistics:    true,
+		InitialMmapSize: mapSize(size),
+		NoFreelistSync:  true, // otherwise, Open might write before diskFile.syncMeta has made the last commit durable
 	}
 	db, file, err := lockAndMap(path, options)
 	if errors.Is(err, syscall.ENOMEM) { // the address space is limited, so retry with bbolt's default mapping
@@ -204,7 +212,8 @@ func openBolt(path string, size int64) (*guardedDB, *diskFile, error) {
 		return nil, nil, err
 	}
 
-	db.NoFreelistSync, db.AllocSize = false, growth(size)
+	db.NoFreelistSync = false
+	db.AllocSize = growth(size)
 	opened, err := newDiskFile(file)
 	if err != nil {
 		return nil, nil, errors.Join(err, db.Close())

@@ -65,7 +65,13 @@ func readMeta(f io.ReaderAt, at int64) (m meta, err error) {
 		return m, fmt.Errorf("%w: checksum mismatch in the meta page at byte %d", ErrDamaged, at)
 	}
 
-	return meta{pageSize: int64(uint32At(b, 8)), root: uint64At(b, 16), freeList: uint64At(b, 32), end: uint64At(b, 40), commit: uint64At(b, 48)}, nil
+	return meta{
+		pageSize: int64(uint32At(b, 8)),
+		root:     uint64At(b, 16),
+		freeList: uint64At(b, 32),
+		end:      uint64At(b, 40),
+		commit:   uint64At(b, 48),
+	}, nil
 }
 
 // readPages returns a pageFile for the newest commit whose meta page is intact. If both meta pages are damaged, the
@@ -80,7 +86,8 @@ func readPages(f io.ReaderAt, size int64) *pageFile {
 		if err != nil || (at > 0 && m.pageSize != at) {
 			continue
 		}
-		if p.metas++; m.commit >= p.commit {
+		p.metas++
+		if m.commit >= p.commit {
 			p.meta = m
 		}
 	}
@@ -163,11 +170,13 @@ func elements(page []byte) (all []element, isLeaf bool, err error) {
 			e.page = uint64At(head, 8)
 		}
 
-		if from += uint64(at); from+keySize+valueSize > uint64(len(page)) {
+		from += uint64(at)
+		if from+keySize+valueSize > uint64(len(page)) {
 			err = fmt.Errorf("%w: an entry extends outside its page", ErrDamaged)
 			continue
 		}
-		e.key, e.value = page[from:from+keySize], page[from+keySize:from+keySize+valueSize]
+		e.key = page[from : from+keySize]
+		e.value = page[from+keySize : from+keySize+valueSize]
 		all = append(all, e)
 	}
 	return all, isLeaf, err
@@ -233,7 +242,9 @@ func (t *treeReader) readPage(page, low, high []byte, depth int) error {
 func areInOrder(all []element, low, high []byte) bool {
 	for i := range all {
 		key := all[i].key
-		if bytes.Compare(key, low) < 0 || (i > 0 && bytes.Equal(key, low)) || (high != nil && bytes.Compare(key, high) >= 0) {
+		tooLow := bytes.Compare(key, low) < 0 || (i > 0 && bytes.Equal(key, low))
+		tooHigh := high != nil && bytes.Compare(key, high) >= 0
+		if tooLow || tooHigh {
 			return false
 		}
 		low = key
@@ -245,9 +256,10 @@ func areInOrder(all []element, low, high []byte) bool {
 func (t *treeReader) bucket(name []byte) error {
 	found := false
 	root := treeReader{pageFile: t.pageFile, onDamage: t.onDamage, visit: func(e *element) error {
-		if found = found || string(e.key) == string(name); string(e.key) != string(name) {
+		if string(e.key) != string(name) {
 			return nil
 		}
+		found = true
 
 		const headerSize = 16
 		switch {

@@ -42,8 +42,12 @@ var lentPages = sync.Pool{New: func() any { return &page{lent: true} }}
 
 // reset empties the page for the next transaction.
 func (p *page) reset(limit int) {
-	p.limit, p.found, p.bytes, p.more = limit, p.found[:0], 0, false
-	p.recordBuf, p.buf = p.recordBuf[:0], p.buf[:0]
+	p.limit = limit
+	p.found = p.found[:0]
+	p.bytes = 0
+	p.more = false
+	p.recordBuf = p.recordBuf[:0]
+	p.buf = p.buf[:0]
 }
 
 // release returns a pooled page to the pool, unless its buffer has grown too large to keep.
@@ -168,7 +172,8 @@ type readPosition struct {
 // get returns the position to read at. The first call raises it to the position of the last scavenge, if that is later.
 func (m *readPosition) get() int64 {
 	if !m.fixed {
-		m.at, m.fixed = max(m.at, m.d.scavenged.Load()), true
+		m.at = max(m.at, m.d.scavenged.Load())
+		m.fixed = true
 	}
 	return m.at
 }
@@ -190,7 +195,8 @@ func (d diskReader) Events(stream string, first, last, at int64, yield func(*Rec
 
 	m, next := d.committed(at), first
 	all, err := d.pages(firstLimit(first, last), func(tx *bbolt.Tx, p *page) error {
-		p.scavenged, p.knownLast = d.scavenged.Load(), d.knownLast(stream, m.get())
+		p.scavenged = d.scavenged.Load()
+		p.knownLast = d.knownLast(stream, m.get())
 		return p.events(tx, stream, next, last, m.get(), &next)
 	}, yield)
 
@@ -221,7 +227,9 @@ func (d diskReader) EventsBackward(stream string, first, last, at int64, yield f
 
 	m, next := d.committed(at), last
 	_, err := d.pages(firstLimit(first, last), func(tx *bbolt.Tx, p *page) error {
-		if p.scavenged, p.knownLast = d.scavenged.Load(), d.knownLast(stream, m.get()); next != last {
+		p.scavenged = d.scavenged.Load()
+		p.knownLast = d.knownLast(stream, m.get())
+		if next != last {
 			// An earlier page returned a later event, so the stream reaches at least this number.
 			p.knownLast = max(p.knownLast, next)
 		}
@@ -417,7 +425,8 @@ func (p *page) match(f *indexCursor, e *indexEntry, first, last, at int64) (past
 		if s.stream != f.stream || s.kind != Event || (s.number == DeletedNumber) != (e.first == DeletedNumber) {
 			continue
 		}
-		if reached = s.number; s.number < e.first || s.number > e.last {
+		reached = s.number
+		if s.number < e.first || s.number > e.last {
 			break
 		}
 		if s.number >= first && s.number <= last {
@@ -454,7 +463,8 @@ func (p *page) log(tx *bbolt.Tx, from Position, at int64, next *Position) error 
 
 		if p.full() {
 			reached := p.found[len(p.found)-1].Position()
-			p.more, *next = true, Position{reached.Commit, reached.Prepare + 1}
+			p.more = true
+			*next = Position{reached.Commit, reached.Prepare + 1}
 			return nil
 		}
 		if past {
@@ -480,7 +490,8 @@ func (p *page) logBackward(tx *bbolt.Tx, before Position, at int64, next *Positi
 		p.addCopies(p.matches[max(0, len(p.matches)-(p.limit-len(p.found))):], true)
 
 		if p.full() {
-			p.more, *next = true, p.found[len(p.found)-1].Position()
+			p.more = true
+			*next = p.found[len(p.found)-1].Position()
 			return nil
 		}
 	}

@@ -36,10 +36,10 @@ func (d *Disk) Scavenge(drop func(*Record) (bool, error)) (Scavenged, error) {
 		b := scavengedBlock{at: next}
 		next.Prepare++
 		for i, r := range p.found {
-			gone, err := false, error(nil)
-			if r.Commit <= found.to {
-				gone, err = drop(r)
+			if r.Commit > found.to {
+				continue
 			}
+			gone, err := drop(r)
 			if err != nil {
 				return nil, err
 			}
@@ -62,7 +62,8 @@ func (d *Disk) Scavenge(drop func(*Record) (bool, error)) (Scavenged, error) {
 // false instead if no such block starts by position to.
 func (p *page) block(tx *bbolt.Tx, at *Position, to int64, more *bool) error {
 	k, v := tx.Bucket(bucketLog).Cursor().Seek(positionKey(*at))
-	if *more = len(k) == positionSize && parsePosition(k).Commit <= to; !*more {
+	*more = len(k) == positionSize && parsePosition(k).Commit <= to
+	if !*more {
 		return nil
 	}
 
@@ -132,7 +133,9 @@ func (b *scavengedBlock) apply(tx *bbolt.Tx) error {
 			if remove {
 				e.changed = true
 			} else {
-				e.last, e.commit, e.kept = s.number, s.commit, true
+				e.last = s.number
+				e.commit = s.commit
+				e.kept = true
 			}
 		}
 		if !remove {

@@ -76,7 +76,8 @@ func (m *IDs) Find(id uuid.UUID) (Place, bool) {
 	if r := m.lookup(id, hash); r != nil {
 		return r.Place, true
 	}
-	m.missed.id, m.missed.hash = id, hash
+	m.missed.id = id
+	m.missed.hash = hash
 	return Place{}, false
 }
 
@@ -113,7 +114,8 @@ func (m *IDs) Mark() uint32 { return m.end }
 // TakeBack removes the IDs that were added after a mark, because their events were not stored. It does not restore
 // older IDs that were evicted in the meantime.
 func (m *IDs) TakeBack(mark uint32) {
-	if m.missed.hash = 0; m.end == mark {
+	m.missed.hash = 0
+	if m.end == mark {
 		return
 	}
 

@@ -64,7 +64,8 @@ func Salvage(ctx context.Context, from, to string) (*Salvaged, error) {
 		return nil, err
 	}
 	s.to.allowGaps = true
-	if err = s.copyAll(); err == nil && s.Events == 0 {
+	err = s.copyAll()
+	if err == nil && s.Events == 0 {
 		err = fmt.Errorf("%s: no readable events", path)
 	}
 	if err = errors.Join(err, s.to.Close()); err != nil {
@@ -272,8 +273,15 @@ func (s *salvage) copyBlock(key, value []byte) error {
 		}
 
 		r := Record{
-			Kind: stored.kind, Stream: string(stored.name), Number: stored.number, ID: uuid.UUID(stored.id), Type: string(stored.typ),
-			Commit: stored.commit, Prepare: stored.prepare, Created: stored.created, Encoded: bytes.Clone(stored.encoded),
+			Kind:    stored.kind,
+			Stream:  string(stored.name),
+			Number:  stored.number,
+			ID:      uuid.UUID(stored.id),
+			Type:    string(stored.typ),
+			Commit:  stored.commit,
+			Prepare: stored.prepare,
+			Created: stored.created,
+			Encoded: bytes.Clone(stored.encoded),
 		}
 		switch err := s.to.Stage(r.Commit+1, r); {
 		case errors.Is(err, ErrOrder): // the scan recovered this block from a commit that never completed
@@ -287,7 +295,8 @@ func (s *salvage) copyBlock(key, value []byte) error {
 		}
 	}
 
-	if s.stagedBytes += len(value); s.stagedBytes < bytesPerCommit {
+	s.stagedBytes += len(value)
+	if s.stagedBytes < bytesPerCommit {
 		return nil
 	}
 	s.stagedBytes = 0
@@ -297,7 +306,8 @@ func (s *salvage) copyBlock(key, value []byte) error {
 // readState reads what it can of the damaged file's state: the end of the log, the position of the last scavenge, and
 // the start of an unfinished append.
 func (s *salvage) readState() error {
-	s.tip, s.scavenged = Tip{Commit: -1}, -1
+	s.tip = Tip{Commit: -1}
+	s.scavenged = -1
 	t := treeReader{pageFile: s.pages, onDamage: func(_, _ []byte, err error) error { s.report(err); return nil }}
 	t.visit = func(e *element) error {
 		switch {

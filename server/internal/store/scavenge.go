@@ -24,7 +24,8 @@ func (m *Memory) Scavenge(drop func(*Record) (bool, error)) (Scavenged, error) {
 	kept := make([]*Record, 0, log.n)
 	block := make([]*Record, 0, slabSize)
 	for i := range log.n {
-		if block = append(block, log.at(i)); len(block) < slabSize && i < log.n-1 {
+		block = append(block, log.at(i))
+		if len(block) < slabSize && i < log.n-1 {
 			continue
 		}
 		var err error
