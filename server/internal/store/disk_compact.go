@@ -12,8 +12,8 @@ import (
 )
 
 // bbolt neither erases the pages that it frees nor shrinks its file. So Compact copies the remaining data to a new
-// file, locks that file, and renames it over the old one. Compact runs in the writer, so no commit can happen during
-// the copy. A crash at any moment therefore leaves a complete database under the original name.
+// file, which it keeps locked, and renames it over the old one. Compact runs in the writer, so no commit can happen
+// during the copy. A crash at any moment therefore leaves a complete database under the original name.
 
 const (
 	// compactSuffix is added to the database's file name to name the temporary copy that Compact writes.

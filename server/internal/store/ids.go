@@ -50,7 +50,8 @@ type idEntry struct {
 	Place
 }
 
-// idOverhead is how many bytes each cached ID counts toward the size limit, in addition to its stream name.
+// idOverhead is how many bytes each cached ID counts toward the size limit. Its stream name counts too, at twice its
+// length.
 const idOverhead = 28
 
 // IDsLimit is the limit of a real server, 8 MiB.

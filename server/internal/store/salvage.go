@@ -260,7 +260,7 @@ func (s *salvage) copyBlock(key, value []byte) error {
 	records, err := openBlock(key, value)
 	if err != nil { // do not use the key, which may be damaged too
 		s.inCorruptRange = true
-		return nil //nolint:nilerr // endBad reports it
+		return nil //nolint:nilerr // endCorruptRange reports it
 	}
 	s.endCorruptRange(key)
 	s.lastKey = append(s.lastKey[:0], key...)

@@ -110,17 +110,18 @@ type Store interface {
 	// Rollback removes the staged records, also after an error of Stage or Commit. If it fails, the records may or may
 	// not be stored, and no more can be staged. Committed records can still be read. For the writer only.
 	Rollback() error
-	// Scavenge selects the records to remove, which Scavenged.Apply then does. It calls drop for each committed record
-	// in log order, and stops at the first error. drop must keep the last event of a stream without a tombstone,
+	// Scavenge selects the committed records for which drop returns true, and Scavenged.Apply removes them. It calls
+	// drop in log order, and stops at the first error. drop must keep the last event of a stream without a tombstone,
 	// because the stream's head depends on that event. Any goroutine may call Scavenge, but only one at a time.
 	Scavenge(drop func(*Record) (bool, error)) (Scavenged, error)
 	// Compact reclaims the disk space of removed records and leaves none of their bytes in a file. It can take as long
 	// as copying the log, and aborts when stop is closed. No record is lost if it fails. For the writer only.
 	Compact(stop <-chan struct{}) error
 	// ScavengedTo returns the Commit position up to which records may have been removed. That is the last Commit
-	// examined by the latest scavenge that had something to remove, or -1 if there was none.
+	// examined by the latest scavenge that had something to remove, or -1 if there was none. Salvage raises it to the
+	// last Commit of a damaged log.
 	ScavengedTo() int64
-	// Close releases the resources of the store. No other method may be called any more.
+	// Close releases the resources of the store. No other method may be called during or after Close.
 	Close() error
 }
 
