@@ -8,9 +8,8 @@ import (
 	"time"
 )
 
-// Accept returns the next connection of a listener. When there are no file descriptors or no memory left, or the client
-// has closed the connection already, it tries again after a pause. It returns an error only when the listener is closed
-// or the server ends.
+// Accept returns the next connection of l. It retries with backoff after errors such as running out of file descriptors
+// or memory, or a client that has already disconnected. It fails only if l is closed or the server is stopping.
 func (n *Node) Accept(l net.Listener) (net.Conn, error) {
 	const first, longest = 5 * time.Millisecond, time.Second
 	for pause := first; ; pause = min(2*pause, longest) {
@@ -18,11 +17,13 @@ func (n *Node) Accept(l net.Listener) (net.Conn, error) {
 		if err == nil || errors.Is(err, net.ErrClosed) {
 			return conn, err
 		}
+
 		select {
 		case <-n.Stop:
 			return nil, err
 		default:
 		}
+
 		n.Log.LogAttrs(context.Background(), slog.LevelWarn, "accept failed", slog.Any("err", err))
 		select {
 		case <-time.After(pause):

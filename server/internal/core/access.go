@@ -9,13 +9,14 @@ import (
 	"github.com/goeventstore/eventstore/messages"
 )
 
-// accessList returns the committed access list of a stream.
+// accessList returns a stream's access control list, as set in its committed metadata.
 func (n *Node) accessList(stream string) (*access.List, error) {
 	v := n.View()
 	head, err := v.Store.Head(stream, v.At)
 	if err != nil {
 		return nil, err
 	}
+
 	m, err := v.metadata(stream, head.Meta)
 	if err != nil {
 		return nil, err
@@ -23,13 +24,14 @@ func (n *Node) accessList(stream string) (*access.List, error) {
 	return &m.ACL, nil
 }
 
-// accessChanged makes committed changes of $settings and of access lists take effect. The writer calls it after each
-// commit, before it replies, so that a client that has the reply to its change is already bound by it.
+// accessChanged applies the permission changes of a commit, which are writes to $settings or to stream metadata. It
+// runs before the writer replies, so the new permissions are already enforced when the client sees its write succeed.
 func (n *Node) accessChanged(streams []string) {
 	for _, stream := range streams {
 		if stream[0] != '$' {
 			continue
 		}
+
 		if stream == access.SettingsStream {
 			if err := n.loadSettings(); err != nil {
 				n.Log.LogAttrs(context.Background(), slog.LevelError, "cannot read $settings", slog.Any("err", err))
@@ -41,13 +43,14 @@ func (n *Node) accessChanged(streams []string) {
 	}
 }
 
-// loadSettings reads the default access lists from the last event of $settings. Only the writer calls it.
+// loadSettings loads the default permissions from the latest event in $settings. Only the writer may call it.
 func (n *Node) loadSettings() error {
 	v := n.View()
 	head, err := v.Store.Head(access.SettingsStream, v.At)
 	if err != nil {
 		return err
 	}
+
 	loaded := access.BuiltInSettings
 	if head.Last >= 0 && !head.Tombstoned {
 		var e messages.EventRecord
@@ -56,6 +59,7 @@ func (n *Node) loadSettings() error {
 		}
 		loaded = access.ParseSettings(e.Data)
 	}
+
 	n.Access.SetDefaults(loaded)
 	return nil
 }

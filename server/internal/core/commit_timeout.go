@@ -6,19 +6,19 @@ import (
 	"github.com/goeventstore/eventstore/messages"
 )
 
-// A write can repeat events that are staged and not yet committed. As on a real server, it gets no reply until it
-// times out. Timeouts are checked at fixed intervals since the start of the server.
+// A client may retry a write whose events are staged but not yet committed. EventStoreDB lets such a retry time out
+// instead of answering it, so we do too.
 const (
 	commitTimeout = 2 * time.Second
-	timeoutGrid   = time.Second
+	timeoutGrid   = time.Second // timeouts fire only at multiples of this interval after startup
 )
 
-// timeoutQueue has the requests that get a reply when they time out. Only the writer uses it. The shares of the
-// sessions bound its length.
+// timeoutQueue holds requests whose reply is delayed until they time out. It needs no size limit, because each session
+// limits its own outstanding requests. Only the writer goroutine may use it.
 type timeoutQueue struct {
 	began    time.Time
 	timer    *time.Timer
-	requests []timedRequest // in the order of their deadlines
+	requests []timedRequest // sorted by deadline
 }
 
 type timedRequest struct {
@@ -32,10 +32,12 @@ func newTimeoutQueue() timeoutQueue {
 	return l
 }
 
-// replyAtTimeout keeps a request until its timeout, and releases its events, which are not needed any more.
+// replyAtTimeout delays the reply to r until the commit timeout expires. It frees the request's events right away,
+// because they will not be written.
 func (w *writer) replyAtTimeout(r *Request) {
 	r.Requester.BodyReleased(r.Size)
 	r.Size, r.Body, r.Write = 0, nil, messages.Append{}
+
 	l := &w.timeouts
 	l.requests = append(l.requests, timedRequest{r, l.deadline(commitTimeout)})
 	if len(l.requests) == 1 {
@@ -43,7 +45,7 @@ func (w *writer) replyAtTimeout(r *Request) {
 	}
 }
 
-// deadline returns the first check at which a request that begins now is too old.
+// deadline returns when a timeout that starts now will fire. It rounds up to the next periodic timeout check.
 func (l *timeoutQueue) deadline(after time.Duration) time.Time {
 	age := time.Since(l.began) + after + timeoutGrid - 1
 	return l.began.Add(age - age%timeoutGrid)
@@ -55,6 +57,7 @@ func (w *writer) replyToTimedOut() {
 		w.lockCluster()
 		defer w.unlockCluster()
 	}
+
 	l := &w.timeouts
 	for len(l.requests) > 0 && !l.requests[0].due.After(time.Now()) {
 		w.reply(l.requests[0].Request)
@@ -62,6 +65,7 @@ func (w *writer) replyToTimedOut() {
 		l.requests = l.requests[1:]
 	}
 	w.flush()
+
 	if len(l.requests) > 0 {
 		l.timer.Reset(time.Until(l.requests[0].due))
 	}

@@ -9,7 +9,8 @@ import (
 	"github.com/goeventstore/eventstore/server/internal/store"
 )
 
-// delete decides a delete. It follows the rules for the write of one event with a new id.
+// delete handles a request to delete a stream. It checks the expected version as if the request appended one new event,
+// and then stages a tombstone (hard delete) or new metadata (soft delete).
 func (w *writer) delete(r *Request) error {
 	stream := r.Write.Stream
 	event := messages.NewEvent{ID: w.newID()}
@@ -17,6 +18,7 @@ func (w *writer) delete(r *Request) error {
 	if err != nil {
 		return err
 	}
+
 	if neverWritten := d.info.Last < 0 && d.info.head.Meta < 0; neverWritten && !r.Hard && w.rules(r).Generation >= Generation2110 {
 		d.verdict = wrongVersion
 	}
@@ -29,6 +31,7 @@ func (w *writer) delete(r *Request) error {
 		r.Answer = RefusedWrite(messages.WrongExpectedVersion, d.info.Last)
 		return nil
 	}
+
 	var position int64
 	if r.Hard {
 		event.Type = TypeStreamDeleted
@@ -37,26 +40,28 @@ func (w *writer) delete(r *Request) error {
 		event.Type, event.ContentType, event.Data = TypeMetadata, 1, fmt.Appendf(nil, softDeleteMetadata, w.node.Dialect.SoftDeleteNumber())
 		position, err = w.stage(metaPrefix+stream, d.info.head.Meta+1, &event, w.batchTime)
 	}
+
 	r.Answer = completed(0, 0, position)
-	r.Answer.CurrentVersion = d.info.head.Meta + 1 // of the metadata, not of the stream
+	r.Answer.CurrentVersion = d.info.head.Meta + 1 // a soft delete reports the metastream's version
 	if r.Hard {
 		r.Answer.CurrentVersion = messages.DeletedNumber - 1
 	}
 	return err
 }
 
-// undeletion is a soft-deleted stream that a write makes readable again, from one event number on.
+// undeletion describes how to reopen a soft-deleted stream when a client writes to it again.
 type undeletion struct {
-	stream string // "" for none
-	from   int64
+	stream string // empty if there is nothing to reopen
+	from   int64  // the first event number that becomes readable
 }
 
-// undeletionFor returns the stream that a write undeletes: the stream itself or, for a write to a metastream, the
-// stream that it belongs to.
+// undeletionFor returns which soft-deleted stream, if any, is reopened by a write to stream.
 func (w *writer) undeletionFor(stream string, d *decision) (undeletion, error) {
 	if d.info.softDeleted {
 		return undeletion{stream: stream, from: d.info.Last + 1}, nil
 	}
+
+	// Writing metadata also reopens the stream that the metadata describes.
 	of, ok := strings.CutPrefix(stream, metaPrefix)
 	if !ok {
 		return undeletion{}, nil
@@ -65,14 +70,16 @@ func (w *writer) undeletionFor(stream string, d *decision) (undeletion, error) {
 	if err != nil || !info.softDeleted {
 		return undeletion{}, err
 	}
-	if info.Deleted { // a real server counts on from the number of the tombstone
+
+	// If the stream was also hard-deleted, EventStoreDB continues numbering after the tombstone, so we do too.
+	if info.Deleted {
 		return undeletion{stream: of, from: w.node.Dialect.SoftDeleteNumber() + 1}, nil
 	}
 	return undeletion{stream: of, from: info.Last + 1}, nil
 }
 
-// undelete changes the metadata of a soft-deleted stream so that only its old events stay hidden. Metadata that are not
-// a JSON object are left as they are.
+// undelete reopens a soft-deleted stream by staging new metadata that hides only the events from before the delete. It
+// does nothing if the current metadata is not a JSON object.
 func (w *writer) undelete(u undeletion, now time.Time) error {
 	head, err := w.store.Head(u.stream, store.Staged)
 	if err != nil {
@@ -82,10 +89,12 @@ func (w *writer) undelete(u undeletion, now time.Time) error {
 	if err != nil {
 		return err
 	}
+
 	data, ok := w.node.Dialect.withTruncateBefore(old.Data, u.from)
 	if !ok {
 		return nil
 	}
+
 	event := messages.NewEvent{ID: w.newID(), Type: TypeMetadata, ContentType: 1, Data: data}
 	_, err = w.stage(metaPrefix+u.stream, head.Meta+1, &event, now)
 	return err

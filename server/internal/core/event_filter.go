@@ -13,9 +13,10 @@ import (
 )
 
 const (
-	// maxPattern bounds the length of a regular expression, because its compiled form is much larger.
+	// maxPattern limits the length of a filter's regular expression, which takes far more memory once compiled.
 	maxPattern = 4 << 10
-	// turnSteps is after how many steps of a pattern a turn is over. They take some milliseconds.
+	// turnSteps is how many regex matching steps a read may run before it lets other requests proceed. This many steps
+	// take a few milliseconds.
 	turnSteps = 500_000
 )
 
@@ -25,8 +26,8 @@ type Filter struct {
 	byType   bool
 	prefixes []string         // an event needs to match only one
 	pattern  *pattern.Pattern // nil if the filter has prefixes
-	source   string           // of pattern
-	steps    int              // in this turn
+	source   string           // the pattern's text, for error messages
+	steps    int              // regex matching steps used since the caller last yielded
 }
 
 // NewFilter reads a filter from a request. It returns nil for a filter that selects all events, and false for an
@@ -39,19 +40,22 @@ func NewFilter(m *pb.Filter) (f *Filter, ok bool) {
 	case len(m.GetData()) == 0:
 		return nil, true
 	}
+
 	of := groups.Filter{ByType: context == pb.Filter_EventType, Prefixes: m.GetData(), DotNet: true}
 	if kind == pb.Filter_Regex {
-		of.Regexp = m.GetData()[0] // an empty one selects all events, and so does the empty prefix that stays
+		of.Regexp = m.GetData()[0] // an empty regex falls back to the empty prefix, which also matches all
 	}
+
 	f, err := CompileFilter(&of)
 	return f, err == nil
 }
 
-// CompileFilter returns the filter of a gRPC read or of a group. It returns nil for nil.
+// CompileFilter compiles the filter of a gRPC read or a persistent subscription. It returns nil if of is nil.
 func CompileFilter(of *groups.Filter) (f *Filter, err error) {
 	if of == nil {
 		return nil, nil
 	}
+
 	f = &Filter{byType: of.ByType, source: of.Regexp}
 	switch {
 	case of.Regexp == "":
@@ -69,12 +73,13 @@ func CompileFilter(of *groups.Filter) (f *Filter, err error) {
 	return f, nil
 }
 
-// Picks reports whether the filter selects an event. The error is a ReadError, and means that the pattern has reached its
-// limit on this event. The caller must then end its read, because it may neither deliver nor skip the event.
+// Picks reports whether the filter matches an event. It returns a ReadError if the pattern exceeds its step limit. The
+// caller must then fail its read, because it can neither deliver nor skip the event safely.
 func (f *Filter) Picks(r *store.Record) (bool, error) {
 	if f == nil {
 		return true, nil
 	}
+
 	name := r.Stream
 	if f.byType {
 		name = r.Type
@@ -82,6 +87,7 @@ func (f *Filter) Picks(r *store.Record) (bool, error) {
 	if f.pattern == nil {
 		return slices.ContainsFunc(f.prefixes, func(prefix string) bool { return strings.HasPrefix(name, prefix) }), nil
 	}
+
 	found, steps, err := f.pattern.Match(name)
 	f.steps += steps
 	if err != nil {
@@ -90,17 +96,17 @@ func (f *Filter) Picks(r *store.Record) (bool, error) {
 	return found, nil
 }
 
-// BeginTurn begins a series of matches during which others wait.
+// BeginTurn resets the filter's CPU budget. Call it before a series of matches that blocks other work.
 func (f *Filter) BeginTurn() {
 	if f != nil {
 		f.steps = 0
 	}
 }
 
-// TurnIsOver reports whether the matches since BeginTurn have taken so long that the caller should let others run.
+// TurnIsOver reports whether the matches since BeginTurn have used up the CPU budget, so that the caller should yield.
 func (f *Filter) TurnIsOver() bool { return f != nil && f.steps >= turnSteps }
 
-// Window limits a filtered page: the page ends when Left events were examined, whether or not they matched.
+// Window is a filter with a scan limit. A page ends after Left events have been examined, whether or not they matched.
 type Window struct {
 	*Filter
 	Left int32

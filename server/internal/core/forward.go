@@ -8,8 +8,8 @@ import (
 	"github.com/goeventstore/eventstore/messages"
 )
 
-// A node that does not lead forwards writes to the leader, with the user that it has authenticated, and replies with
-// the leader's outcome. If none comes within forwardTimeout, the client is told that the outcome is unknown.
+// forwardTimeout is how long a follower waits for the leader to answer a forwarded write. After that, the follower
+// tells the client that the outcome is unknown.
 const forwardTimeout = 4300 * time.Millisecond
 
 // forwarded is a request that was sent to the leader and has no reply yet.
@@ -19,13 +19,14 @@ type forwarded struct {
 	due   time.Time
 }
 
-// leaderReply is the outcome of a forwarded request on its way back.
+// leaderReply is the leader's answer to a request that a follower forwarded.
 type leaderReply struct {
 	count uint64
 	Outcome
 }
 
-// redirect handles a request on a node that does not lead: it forwards the request to the leader, or refuses it.
+// redirect handles a write request that this node cannot serve as the leader. It forwards the request to the leader if
+// possible, and rejects it otherwise.
 func (w *writer) redirect(request *Request) {
 	r := w.replication
 	switch {
@@ -36,18 +37,19 @@ func (w *writer) redirect(request *Request) {
 		return
 	default:
 		request.NotReady = true
-		request.Answer = RefusedWrite(messages.CommitTimeout, -1) // for requesters that look at the reply only
+		request.Answer = RefusedWrite(messages.CommitTimeout, -1) // some callers ignore NotReady
 	}
 	w.reply(request)
 }
 
-// forward sends a request to the leader. The leader's reply comes back to this node, which passes it to the original
-// requester.
+// forward sends a request to the leader, along with the user that this node has authenticated. The leader's reply comes
+// back to this node, which relays it to the client.
 func (w *writer) forward(request *Request) {
 	r := w.replication
 	r.count++
 	from, to, count, cluster := r.member, r.leader, r.count, r.member.cluster
 	r.forwarded = append(r.forwarded, forwarded{request.Origin, count, w.timeouts.deadline(forwardTimeout)})
+
 	request.local, request.Size = true, 0
 	request.Requester = &callback{func(answered *Outcome) {
 		reply := leaderReply{count, *answered}
@@ -56,6 +58,7 @@ func (w *writer) forward(request *Request) {
 			cluster.Notify(from.id)
 		})
 	}}
+
 	r.world.Send(from.id, to, func() {
 		if leader := cluster.Node(to); leader != nil {
 			leader.Submit(request)
@@ -63,27 +66,29 @@ func (w *writer) forward(request *Request) {
 	})
 }
 
-// receiveReplies replies to the forwarded requests whose replies have arrived. This node already has the events that
-// they wrote, because the leader sends the log first.
+// receiveReplies relays the leader's replies to the clients whose requests were forwarded. A client can then read its
+// write on this node, because the leader replicates the events before it replies.
 func (w *writer) receiveReplies() {
 	r := w.replication
 	replies := r.member.replies
 	r.member.replies = nil
+
 	for i := range replies {
 		at, found := slices.BinarySearchFunc(r.forwarded, replies[i].count, func(f forwarded, count uint64) int { return cmp.Compare(f.count, count) })
 		if !found {
-			continue // it has timed out
+			continue // the request has already timed out
 		}
+
 		f := r.takeForwarded(at)
 		if f.Command == messages.TransactionCommit {
-			replies[i].Answer.Commit = 0 // the leader does not send its positions
+			replies[i].Answer.Commit = 0 // a real leader omits the position when it answers a forwarded commit
 		}
 		w.replyTo(&f.Origin, &replies[i].Outcome)
 	}
 }
 
-// takeForwarded removes a forwarded request. It moves the earlier ones and not the later ones, because most replies come
-// in the order of the requests.
+// takeForwarded removes and returns the forwarded request at the given index. Replies mostly arrive in order, so the
+// index is usually near the front, and it is cheapest to close the gap by shifting the earlier entries.
 func (r *replication) takeForwarded(at int) forwarded {
 	f := r.forwarded[at]
 	copy(r.forwarded[1:], r.forwarded[:at])
@@ -92,7 +97,7 @@ func (r *replication) takeForwarded(at int) forwarded {
 	return f
 }
 
-// timeOutForwarded replies to the forwarded requests whose replies did not come in time.
+// timeOutForwarded sends a timeout error for each forwarded request that the leader has not answered by its deadline.
 func (w *writer) timeOutForwarded(now time.Time) {
 	r := w.replication
 	for len(r.forwarded) > 0 && !r.forwarded[0].due.After(now) {

@@ -6,11 +6,11 @@ import (
 	"github.com/goeventstore/eventstore/internal/protocol/access"
 )
 
-// epochStream is where a real server records each election. The embedded server does not write it.
+// epochStream is the stream in which EventStoreDB records leader elections. The embedded server never writes to it.
 const epochStream = "$epoch-information"
 
-// HiddenFromAll reports whether $all leaves out the events of a stream, in reads, subscriptions and groups. The metadata
-// of such a stream are not hidden. See docs/maintainers/protocol.md, "Streams that `$all` hides".
+// HiddenFromAll reports whether $all omits the events of a stream, in reads, subscriptions and groups. The stream's
+// metadata is not hidden. See docs/maintainers/protocol.md, "Streams that `$all` hides".
 func (d *Rules) HiddenFromAll(stream string) bool {
 	if d.Generation < Generation2110 || !strings.HasPrefix(stream, "$") {
 		return false
@@ -19,7 +19,8 @@ func (d *Rules) HiddenFromAll(stream string) bool {
 	return stream == epochStream || ofGroup && (strings.HasSuffix(rest, "-checkpoint") || strings.HasSuffix(rest, "-parked"))
 }
 
-// hiddenFromPlainRead is HiddenFromAll for a read without a filter. 20.10 hides one stream, and only from such reads.
+// hiddenFromPlainRead reports whether an unfiltered read of $all omits the events of a stream. The unfiltered case
+// needs its own rule, because 20.10 hides the epoch stream only there.
 func (d *Rules) hiddenFromPlainRead(stream string) bool {
 	return d.HiddenFromAll(stream) || d.Generation == Generation20 && stream == epochStream
 }

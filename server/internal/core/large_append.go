@@ -7,28 +7,28 @@ import (
 	"github.com/goeventstore/eventstore/server/internal/store"
 )
 
-// largeAppend is an append that is so large that all other clients would wait while it is stored. So the writer stores
-// it in portions, and handles other requests between them. The events become visible together at the end.
-// Requests that concern the same stream wait until then, and so does the next large append.
+// largeAppend tracks an append that is too big to store in one step without stalling all other clients. The writer
+// stores it in chunks and serves other requests in between. The events become visible together after the last chunk.
+//
+// Requests for the same stream are postponed until then, and so is any other large append.
 type largeAppend struct {
 	request  *Request
-	first    int64 // the number of its first event
-	written  int   // how many events are stored
-	position int64 // of the last one
-	end      int64 // the position of the next one
+	first    int64 // event number of the append's first event
+	written  int   // how many events have been stored so far
+	position int64 // log position of the last event stored so far
+	end      int64 // log position for the next event
 	held     []*Request
-	streams  map[string]bool // the streams of held requests and its own one
+	streams  map[string]bool // requests for these streams are postponed
 }
 
-// A portion of a large append has at most so many events, and ends with the event that makes it as large as
-// portionBytes.
+// A large append is stored in chunks. A chunk ends as soon as it reaches either of these limits.
 const (
 	portionEvents = 4096
 	portionBytes  = 2 << 20
 )
 
-// isLarge reports whether a request is an append that is stored in portions. An append to a system stream is not,
-// because the projections may add links to the same stream between two portions.
+// isLarge reports whether r is an append that should be stored in chunks. Appends to system streams never qualify,
+// because a projection could write a link to the same stream between two chunks.
 func (w *writer) isLarge(r *Request) bool {
 	n := len(r.Write.Events)
 	return w.ahead != nil && (n > portionEvents || n > 1 && len(r.Body) > portionBytes) &&
@@ -45,11 +45,13 @@ func (w *writer) untilLarge(requests []*Request) []*Request {
 	return requests
 }
 
-// hold keeps the requests that have to wait for the large append, and returns the others.
+// hold postpones the requests in batch that conflict with the large append in progress. It returns the requests that
+// can run now, reusing the memory of batch.
 func (w *writer) hold(batch []*Request) []*Request {
 	if w.large == nil {
 		return batch
 	}
+
 	others := batch[:0]
 	for _, r := range batch {
 		if w.large.streams[w.streamOf(r)] || r.several.concerns(w.large.streams) {
@@ -61,7 +63,7 @@ func (w *writer) hold(batch []*Request) []*Request {
 	return others
 }
 
-// streamOf returns the stream that a request concerns. For a metastream, it is the stream whose metadata it has.
+// streamOf returns the stream that a request affects. A metadata write counts as affecting the stream it describes.
 func (w *writer) streamOf(r *Request) string {
 	stream := r.Write.Stream
 	if r.Command == messages.TransactionWrite || r.Command == messages.TransactionCommit {
@@ -72,20 +74,22 @@ func (w *writer) streamOf(r *Request) string {
 	return strings.TrimPrefix(stream, metaPrefix)
 }
 
-// beginLarge begins to store a large append. If another one is not finished yet, the new one waits for it. An append
-// that undeletes its stream is not stored in portions, because the new metadata must be stored together with the
-// events.
+// beginLarge validates a large append and starts storing it in chunks. Only one large append runs at a time, so r is
+// postponed if another is in progress.
 func (w *writer) beginLarge(r *Request) {
 	if w.large != nil {
 		w.large.held = append(w.large.held, r)
 		w.large.streams[r.Write.Stream] = true
 		return
 	}
+
 	w.beginBatch()
 	w.assignIDs(r)
 	d, err := w.decide(w.rules(r), r.Write.Stream, r.Write.Expected, r.Write.Events)
 	switch {
 	case err != nil || w.fatal != nil || d.info.softDeleted:
+		// Fall back to an ordinary commit, which reports errors. It also handles a soft-deleted stream, whose new
+		// metadata must be stored atomically with the events.
 		w.commit([]*Request{r})
 		return
 	case d.verdict != appendAll:
@@ -96,15 +100,17 @@ func (w *writer) beginLarge(r *Request) {
 		w.replyAll([]*Request{r})
 		return
 	}
+
 	w.large = &largeAppend{request: r, first: d.info.Last + 1, end: w.ahead.AheadFrom(), streams: map[string]bool{r.Write.Stream: true}}
 	Signal(w.portion)
 }
 
-// storePortion stores the next events of the large append.
+// storePortion stores the next chunk of the large append in progress, and completes the append after the last chunk.
 func (w *writer) storePortion() {
 	l := w.large
 	events, stream := l.request.Write.Events, l.request.Write.Stream
 	w.beginBatch()
+
 	size := 0
 	for l.written < len(events) && len(w.portionRecords) < portionEvents && size < portionBytes {
 		e := &events[l.written]
@@ -115,9 +121,11 @@ func (w *writer) storePortion() {
 		l.written++
 		size += len(r.Encoded)
 	}
+
 	err := w.ahead.WriteAhead(w.portionRecords)
 	clear(w.portionRecords)
 	w.portionRecords = w.portionRecords[:0]
+
 	switch {
 	case err != nil:
 		w.endLarge(err)
@@ -128,11 +136,12 @@ func (w *writer) storePortion() {
 	}
 }
 
-// endLarge replies to the large append, and gives the requests that waited for it back to the writer. err says why the
-// append could not be stored.
+// endLarge replies to the large append in progress, and requeues the requests that were postponed behind it. A non-nil
+// err means that the append could not be stored, and its chunks are discarded.
 func (w *writer) endLarge(err error) {
 	l, r := w.large, w.large.request
 	w.large = nil
+
 	if err != nil {
 		w.ahead.DropAhead()
 		w.failBatch([]*Request{r}, err)
@@ -141,12 +150,14 @@ func (w *writer) endLarge(err error) {
 		for i := range r.Write.Events[:min(idsOfWrite, len(r.Write.Events))] {
 			w.ids.Add(r.Write.Events[i].ID, store.Place{Stream: r.Write.Stream, Number: l.first + int64(i)})
 		}
+
 		w.streams = append(w.streams, r.Write.Stream)
 		w.notifyFollowers()
 		r.Answer = completed(l.first, l.first+int64(len(r.Write.Events))-1, l.position)
 		w.reply(r)
 		w.flush()
 	}
+
 	w.mu.Lock()
 	w.waiting = append(l.held, w.waiting...)
 	w.mu.Unlock()

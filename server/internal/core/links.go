@@ -30,12 +30,13 @@ func (d *Rules) IsLink(r *store.Record) bool {
 	return r.Type == TypeLink && (d.Generation < Generation50 || beginsWithNumber(EventData(r.Encoded)))
 }
 
-// resolve follows a link by one step. The target has to be readable: events that are deleted, truncated or too old are
-// not found.
+// resolve looks up the event that r links to, or returns r itself if it is not a link. It follows only one link, never
+// a chain. A target that is deleted, truncated or expired counts as missing.
 func (v View) resolve(r *store.Record) (Resolved, error) {
 	if !v.dialect.IsLink(r) {
 		return Resolved{Event: r.Encoded}, nil
 	}
+
 	target, stream, err := v.Follow(r)
 	out := Resolved{Link: r.Encoded, Target: stream}
 	if target != nil {
@@ -53,6 +54,7 @@ func (v View) Follow(r *store.Record) (target *store.Record, stream string, err 
 	if number < -1 {
 		return nil, stream, nil
 	}
+
 	_, target, err = v.Event(stream, number)
 	if text := ReadError(""); errors.As(err, &text) {
 		err = nil
@@ -60,14 +62,15 @@ func (v View) Follow(r *store.Record) (target *store.Record, stream string, err 
 	return target, stream, err
 }
 
-// beginsWithNumber reports whether the data of a link has a number before the first @, or before the end.
+// beginsWithNumber reports whether link data starts with a valid event number, followed by "@" or by nothing.
 func beginsWithNumber(data []byte) bool {
 	n, _, _ := bytes.Cut(data, []byte("@"))
 	_, err := parseLinkNumber(n)
 	return err == nil
 }
 
-// parseLinkNumber reads a number as .NET does: it may have a sign, spaces around it and zero bytes after it.
+// parseLinkNumber parses the event number in a link. Like .NET, it accepts a sign, surrounding whitespace and trailing
+// NUL bytes.
 func parseLinkNumber(n []byte) (int64, error) {
 	n = bytes.Trim(bytes.TrimRight(n, "\x00"), "\t\n\v\f\r ")
 	return strconv.ParseInt(string(n), 10, 64)
@@ -86,8 +89,8 @@ func ParseLink(data []byte) (number int64, stream string, ok bool) {
 // EventData returns the data of an encoded event without decoding the other fields.
 func EventData(encoded []byte) []byte { return wire.FindText(encoded, 7) }
 
-// EventForSubscription is EventFor for a subscription. From 5.0 on, every event with the type of a link is a link
-// there, even if its data do not have the form of a link.
+// EventForSubscription returns an event as a subscriber receives it. It takes the same arguments as EventFor. From 5.0
+// on, a subscription delivers any event of type "$>" as a link, even if its data is malformed.
 func (v View) EventForSubscription(r *store.Record, follow, narrow bool) (Resolved, error) {
 	out, err := v.EventFor(r, follow, narrow)
 	if follow && r.Type == TypeLink && out.Link == nil && v.dialect.Generation >= Generation50 {
@@ -105,12 +108,13 @@ func (v View) EventFor(r *store.Record, follow, narrow bool) (Resolved, error) {
 	return Resolved{Event: EncodedFor(r, narrow)}, nil
 }
 
-// EncodedFor returns a record as a client gets it. It is the stored one, except that the number of a tombstone does not
-// fit into 32 bits.
+// EncodedFor returns the encoded event to send to a client. narrow means that the client uses 32-bit event numbers. A
+// tombstone's number does not fit in 32 bits, so for such a client it is replaced with the 32-bit equivalent.
 func EncodedFor(r *store.Record, narrow bool) []byte {
 	if !narrow || r.Number != messages.DeletedNumber {
 		return r.Encoded
 	}
+
 	var e messages.EventRecord
 	if err := e.Decode(r.Encoded, nil); err != nil {
 		return r.Encoded

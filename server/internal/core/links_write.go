@@ -20,20 +20,21 @@ type LinkBatch struct {
 type Link struct {
 	Stream, Type   string
 	Data, Metadata []byte
-	Epoch          int64 // of its projection; positive after a reset
+	Epoch          int64 // the epoch of the projection that wrote the link; positive after a reset
 }
 
-// indexMetadata is the metadata of an index stream: everybody may read it.
+// indexMetadata is the metadata given to the streams that projections write links to. It lets everyone read them.
 const indexMetadata = `{"$acl":{"$r":"$all","$mr":"$all"}}`
 
-// LinkEpoch returns the epoch in the metadata of a link that a projection has written. They begin with
-// {"$v":"PROJECTION:EPOCH:VERSION:, where the version is the epoch, or 1 for the epoch -1.
+// LinkEpoch extracts the projection's epoch from the metadata of a link, and reports whether a projection wrote it.
+// Such metadata starts with {"$v":"PROJECTION:EPOCH:VERSION:, where VERSION equals the epoch, or is 1 for epoch -1.
 func LinkEpoch(metadata []byte) (epoch int64, ok bool) {
 	rest, ok := bytes.CutPrefix(metadata, []byte(`{"$v":"`))
 	numbers := bytes.SplitN(rest, []byte(":"), 4)
 	if !ok || len(numbers) < 4 {
 		return 0, false
 	}
+
 	epoch, err := strconv.ParseInt(string(numbers[1]), 10, 64)
 	return epoch, err == nil && string(numbers[2]) == strconv.FormatInt(max(epoch, 1), 10)
 }
@@ -45,7 +46,6 @@ func (n *Node) WriteLinks(b *LinkBatch, to Requester) {
 	n.Submit(r)
 }
 
-// writeLinks stages the links of a batch.
 func (w *writer) writeLinks(b *LinkBatch) error {
 	for i := range b.Links {
 		if err := w.writeLink(&b.Links[i], w.batchTime); err != nil {
@@ -55,13 +55,15 @@ func (w *writer) writeLinks(b *LinkBatch) error {
 	return nil
 }
 
-// writeLink stages a link after the last event of its stream. A new stream begins with its metadata, and
-// so does a new epoch: they hide the earlier links. A link to a hard-deleted stream is left out.
+// writeLink stages a projection's link at the end of its index stream. The link is dropped if that stream has been
+// hard-deleted.
 func (w *writer) writeLink(l *Link, now time.Time) error {
 	info, err := w.staged().Info(l.Stream)
 	if err != nil || info.Deleted {
 		return err
 	}
+
+	// A new stream needs metadata first. After a projection reset, we also write metadata to hide the old links.
 	truncate, err := w.beginsEpoch(l, info.Last)
 	if err != nil {
 		return err
@@ -75,22 +77,25 @@ func (w *writer) writeLink(l *Link, now time.Time) error {
 			return err
 		}
 	}
+
 	e := messages.NewEvent{ID: w.newID(), Type: l.Type, Data: l.Data, Metadata: l.Metadata}
 	if _, err := w.stage(l.Stream, info.Last+1, &e, now); err != nil {
 		return err
 	}
+
 	if info.softDeleted && info.Last >= 0 && !truncate {
 		return w.undelete(undeletion{stream: l.Stream, from: info.Last + 1}, now)
 	}
 	return nil
 }
 
-// beginsEpoch reports whether the last link that a projection has written to the stream of l is of an earlier epoch.
-// Events of users do not count.
+// beginsEpoch reports whether l is the first link in its stream since the projection was reset. It compares the epoch
+// of l with the epoch of the stream's latest link, ignoring events that users wrote.
 func (w *writer) beginsEpoch(l *Link, last int64) (begins bool, err error) {
 	if l.Epoch <= 0 || last < 0 {
 		return false, nil
 	}
+
 	err = w.store.EventsBackward(l.Stream, 0, last, store.Staged, func(r *store.Record) bool {
 		var e messages.EventRecord
 		if e.Decode(r.Encoded, nil) != nil {

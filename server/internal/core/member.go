@@ -10,33 +10,33 @@ import (
 
 // Cluster is what the writer of a node needs from its cluster.
 type Cluster interface {
-	// Lock locks the cluster and returns its state as of now. Unlock ends the use of it.
+	// Lock locks the cluster and returns its current state, which is valid until Unlock.
 	Lock() *quorum.World
 	Unlock()
 	// Notify tells a node that something has changed. The caller has the lock.
 	Notify(node int)
-	// Node returns a running node, nil if it does not run. The caller has the lock.
+	// Node returns the node with this ID, or nil if it is not running. The caller must hold the lock.
 	Node(id int) *Node
 }
 
-// Member connects a node with its cluster, from one start of the node to the next.
+// Member connects a node to its cluster. A node gets a new Member each time it starts.
 type Member struct {
 	cluster       Cluster
 	id            int
 	store         *store.Memory
 	gate          *gate.Gate
-	stagedAtStart int // how many entries of the cluster's log the store had when the node started
-	// changed tells the writer that the state of the cluster has changed. Senders do not block, and nobody closes it.
+	stagedAtStart int // how many replicated log entries the store already held at startup
+	// changed wakes the writer when the cluster's state changes. Sends never block, and the channel is never closed.
 	changed   chan struct{}
-	term      atomic.Uint64 // the term in which this node leads and writes, else 0
-	published atomic.Int64  // how many entries of the cluster's log can be read on this node
+	term      atomic.Uint64 // the current term while this node is the leader, otherwise 0
+	published atomic.Int64  // how many replicated log entries are readable on this node
 
-	// The cluster's lock guards these.
+	// The fields below are guarded by the cluster's lock.
 	ended   bool
-	replies []leaderReply // to the requests that this node has forwarded
+	replies []leaderReply // the leader's answers to forwarded requests, waiting to be relayed
 }
 
-// NewMember returns the connection of a node whose store has the first taken entries of the cluster's log.
+// NewMember returns the Member for a starting node. taken is how many replicated log entries its store already holds.
 func NewMember(c Cluster, id int, log *store.Memory, taken int, g *gate.Gate) *Member {
 	return &Member{cluster: c, id: id, store: log, stagedAtStart: taken, gate: g, changed: make(chan struct{}, 1)}
 }
@@ -44,11 +44,11 @@ func NewMember(c Cluster, id int, log *store.Memory, taken int, g *gate.Gate) *M
 // Wake tells the writer that the state of the cluster has changed.
 func (m *Member) Wake() { Signal(m.changed) }
 
-// End says that the node has ended. The caller has the cluster's lock.
+// End marks the node as stopped. The caller must hold the cluster's lock.
 func (m *Member) End() { m.ended = true }
 
-// Published reports whether the first entries of the cluster's log can be read on this node.
+// Published reports whether at least this many replicated log entries are readable on this node.
 func (m *Member) Published(entries int) bool { return m.published.Load() >= int64(entries) }
 
-// leadership returns the term in which this node leads and writes, 0 if it does not lead.
+// leadership returns the current term if this node is the leader, and 0 otherwise.
 func (m *Member) leadership() uint64 { return m.term.Load() }

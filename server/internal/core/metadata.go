@@ -21,7 +21,8 @@ const (
 	keyTruncateBefore = streammeta.KeyTruncateBefore
 )
 
-// softDeleteMetadata is the metadata of a soft-deleted stream. The number depends on the dialect.
+// softDeleteMetadata is the metadata that marks a stream as soft-deleted. It sets "truncate before" to the largest
+// event number, which depends on the emulated server version.
 const softDeleteMetadata = `{"$tb":%d}`
 
 // Metadata has the keys of a stream's metadata that the server uses. It never changes.
@@ -39,19 +40,19 @@ func (d *Rules) ParseMetadata(e *messages.EventRecord) *Metadata {
 	return NoMetadata
 }
 
-// metadataCache keeps parsed metadata, so that reads do not parse JSON. An event never changes, so an entry stays
-// valid.
+// metadataCache caches parsed stream metadata, so that reads do not have to parse JSON. Each entry is tied to one
+// metadata event, and events are immutable, so a later write never makes an entry wrong.
 type metadataCache struct {
 	mu     sync.RWMutex
 	parsed map[string]numberedMetadata
 }
 
 type numberedMetadata struct {
-	number int64 // of the metadata event
+	number int64 // event number in the metastream
 	*Metadata
 }
 
-// maxCachedMetadata bounds the number of entries. The cache is emptied when there are more.
+// maxCachedMetadata limits the number of streams in the metadata cache. A full cache is simply emptied.
 const maxCachedMetadata = 100_000
 
 func (c *metadataCache) get(stream string, number int64) *Metadata {
@@ -63,7 +64,8 @@ func (c *metadataCache) get(stream string, number int64) *Metadata {
 	return nil
 }
 
-// forget empties the cache, because a metadata event in it was not committed.
+// forget empties the cache. The writer calls it after a rollback, because the cache may hold metadata that was staged
+// but never committed.
 func (c *metadataCache) forget() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -73,13 +75,14 @@ func (c *metadataCache) forget() {
 func (c *metadataCache) put(stream string, number int64, m *Metadata) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	if c.parsed == nil || len(c.parsed) >= maxCachedMetadata {
 		c.parsed = make(map[string]numberedMetadata)
 	}
 	c.parsed[stream] = numberedMetadata{number, m}
 }
 
-// View is the log as it was at one position. The writer uses a view that includes what it has staged.
+// View is a snapshot of the log at one position. The writer's own view also includes staged records.
 type View struct {
 	Store store.Store
 	cache *metadataCache
@@ -100,8 +103,8 @@ func (n *Node) viewAt(at, end int64) View {
 	return View{Store: n.Store, cache: &n.metadata, now: n.Now, At: at, End: end, dialect: n.Dialect}
 }
 
-// IndexedPosition returns the position of the last commit with events, -1 if there is none. It is what subscriptions
-// confirm, as on a real server, whose index does not know writes without events. A scavenge does not move it back.
+// IndexedPosition returns the position of the last commit with events, or -1 if there is none. Subscription
+// confirmations report it, because EventStoreDB does not index writes without events. A scavenge never moves it back.
 func (v View) IndexedPosition() (at int64, err error) {
 	at = min(v.At, v.Store.ScavengedTo())
 	err = v.LendingStore().LogBackward(store.Position{Commit: v.At + 1}, v.At, func(r *store.Record) bool {
@@ -114,8 +117,8 @@ func (v View) IndexedPosition() (at int64, err error) {
 	return at, err
 }
 
-// LendingStore returns a store for callers that do not keep a record when they ask for the next one. It can use the
-// memory of records again.
+// LendingStore returns a store that may reuse the memory of records. Each record is valid only until the callback that
+// receives it returns.
 func (v View) LendingStore() store.Store {
 	if l, ok := v.Store.(store.Lender); ok {
 		return l.Lend()
@@ -143,6 +146,7 @@ func (v View) Info(stream string) (StreamInfo, error) {
 	if err != nil {
 		return StreamInfo{}, err
 	}
+
 	i := StreamInfo{Last: head.Last, Deleted: head.Tombstoned, head: head}
 	if of, ok := strings.CutPrefix(stream, metaPrefix); ok {
 		i.Min = max(head.Last, 0)
@@ -153,6 +157,7 @@ func (v View) Info(stream string) (StreamInfo, error) {
 		i.Deleted = i.Deleted || owner.Tombstoned
 		return i, nil
 	}
+
 	m, err := v.metadata(stream, head.Meta)
 	if err != nil {
 		return StreamInfo{}, err
@@ -172,12 +177,13 @@ func (e ReadError) Error() string { return string(e) }
 
 const textBeforeTime = "The added or subtracted value results in an un-representable DateTime.\nParameter name: t"
 
-// oldestReadable returns the creation time, in .NET ticks, of the oldest event that $maxAge leaves readable now. As on
-// a real server, it fails for a time before the year 1.
+// oldestReadable returns the cutoff time for a stream's $maxAge, in .NET ticks. Events created before it have expired.
+// EventStoreDB fails if the cutoff falls before the year 1, so we do too.
 func (v View) oldestReadable(i *StreamInfo) (int64, error) {
 	if i.maxAge == 0 {
 		return math.MinInt64, nil
 	}
+
 	oldest := messages.Ticks(v.now()) - i.maxAge*dotnet.TicksPerSecond
 	if oldest < 0 {
 		return 0, ReadError(textBeforeTime)
@@ -185,7 +191,8 @@ func (v View) oldestReadable(i *StreamInfo) (int64, error) {
 	return oldest, nil
 }
 
-// metadata returns the parsed metadata event with a number.
+// metadata returns the given version of a stream's metadata, from the cache if possible. A negative number means that
+// the stream has no metadata.
 func (v View) metadata(stream string, number int64) (*Metadata, error) {
 	if number < 0 {
 		return NoMetadata, nil
@@ -193,21 +200,24 @@ func (v View) metadata(stream string, number int64) (*Metadata, error) {
 	if m := v.cache.get(stream, number); m != nil {
 		return m, nil
 	}
+
 	event, err := v.metadataEvent(stream, number)
 	if err != nil {
 		return nil, err
 	}
+
+	// The event may not be committed yet. It is still safe to cache, because a rollback empties the cache.
 	m := v.dialect.ParseMetadata(&event)
-	v.cache.put(strings.Clone(stream), number, m) // it may be staged only; the writer calls forget if the commit fails
+	v.cache.put(strings.Clone(stream), number, m)
 	return m, nil
 }
 
-// metadataEvent returns the metadata event of a stream with a number.
+// metadataEvent reads the event that holds the given version of a stream's metadata.
 func (v View) metadataEvent(stream string, number int64) (messages.EventRecord, error) {
 	return v.EventRecord(metaPrefix+stream, number)
 }
 
-// EventRecord returns the event of a stream with a number. The event has to exist.
+// EventRecord reads and decodes one event of a stream. The event must exist.
 func (v View) EventRecord(stream string, number int64) (e messages.EventRecord, err error) {
 	var decodeErr error
 	err = v.Store.Events(stream, number, number, v.At, func(r *store.Record) bool {
@@ -220,8 +230,8 @@ func (v View) EventRecord(stream string, number int64) (e messages.EventRecord, 
 	return e, err
 }
 
-// withTruncateBefore sets $tb in metadata and keeps all other keys in their order. A write to a soft-deleted stream
-// needs it. It returns false if the metadata are not exactly one JSON object.
+// withTruncateBefore returns stream metadata with $tb ("truncate before") set to number, which is how a soft-deleted
+// stream is reopened. All other keys keep their order. It returns false unless raw is exactly one JSON object.
 func (d *Rules) withTruncateBefore(raw []byte, number int64) ([]byte, bool) {
 	r := d.JSON(dotnet.NewTextReader(raw))
 	for r.Is(dotnet.Comment) {
@@ -230,8 +240,9 @@ func (d *Rules) withTruncateBefore(raw []byte, number int64) ([]byte, bool) {
 	if r.Kind != dotnet.Object {
 		return nil, false
 	}
+
 	var names []string
-	values := make(map[string][]byte) // each begins with a colon
+	values := make(map[string][]byte) // each value includes its leading colon
 	set := func(name string, value []byte) {
 		if _, seen := values[name]; !seen {
 			names = append(names, name)
@@ -240,7 +251,7 @@ func (d *Rules) withTruncateBefore(raw []byte, number int64) ([]byte, bool) {
 	}
 	for r.Next() && r.Kind != dotnet.ObjectEnd {
 		if r.Kind != dotnet.Member {
-			continue // it is a comment
+			continue // skip JSON comments
 		}
 		name := r.Text
 		value, ok := r.CopyValue([]byte{':'})
@@ -252,7 +263,9 @@ func (d *Rules) withTruncateBefore(raw []byte, number int64) ([]byte, bool) {
 	if r.Kind != dotnet.ObjectEnd || !r.Ends() {
 		return nil, false
 	}
+
 	set(keyTruncateBefore, strconv.AppendInt([]byte{':'}, number, 10))
+
 	out := []byte{'{'}
 	for i, name := range names {
 		if i > 0 {

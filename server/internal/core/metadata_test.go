@@ -15,7 +15,7 @@ func parsed(json string) Metadata {
 	return *new(Rules).ParseMetadata(&messages.EventRecord{ContentType: 1, Data: []byte(json)})
 }
 
-// TestParseMetadata checks what a real server reads in metadata. One value of the wrong type makes all of them void.
+// TestParseMetadata checks what a real server reads in metadata. One value of the wrong type invalidates all keys.
 func TestParseMetadata(t *testing.T) {
 	tb2 := Metadata{TruncateBefore: 2}
 	for json, want := range map[string]Metadata{
@@ -50,7 +50,7 @@ func TestParseMetadata(t *testing.T) {
 		`{"$tb":2,"a":[-.5,2.,1e5,1E-400,99999999999999999999]}`:    tb2,
 		"{\"$tb\":2,\"a\":\"\\'\\/\\b\\u0000\t\n\x00\xff\\ud800\"}": tb2,
 
-		// Void.
+		// Invalid.
 		``: {}, ` `: {}, `null`: {}, `[{"$tb":2}]`: {}, `"{"`: {}, `{`: {}, `{"$tb":2`: {}, `{"$tb":2]`: {},
 		"\ufeff\ufeff{\"$tb\":2}": {}, "{\"$tb\":2\x1f}": {},
 		`{"$tb":2,,}`: {}, `{,"$tb":2}`: {}, `{"a":1 "$tb":2}`: {}, `{"a":1;"$tb":2}`: {}, `{"$tb" 2}`: {}, `{"$tb"::2}`: {},

@@ -26,14 +26,14 @@ type Node struct {
 	writer   *writer
 	member   *Member // nil for a node without a cluster
 	events   Events
-	endpoint string // the address of the node in the events that a scavenge writes
+	endpoint string // this node's address, as recorded in scavenge events
 
-	GRPCRules *Rules // Dialect for requests over gRPC
+	GRPCRules *Rules // replaces Dialect for gRPC requests
 
-	shuttingDown atomic.Bool               // the node refuses requests
-	scavenging   atomic.Pointer[uuid.UUID] // the id of the scavenge that is in progress
+	shuttingDown atomic.Bool               // set once the node rejects new requests
+	scavenging   atomic.Pointer[uuid.UUID] // ID of the running scavenge, or nil
 	Stop         <-chan struct{}
-	running      sync.WaitGroup // the goroutines of the writer and of a scavenge
+	running      sync.WaitGroup // tracks the writer and scavenge goroutines
 }
 
 // Config says how a node runs.
@@ -45,12 +45,12 @@ type Config struct {
 	NewID    func() uuid.UUID // is called by the writer's goroutine only
 	Member   *Member          // nil for a node without a cluster
 	Events   Events
-	Endpoint string          // the address of the node in the events that a scavenge writes
-	Stop     <-chan struct{} // closed when the server begins to end
+	Endpoint string          // this node's address, as recorded in scavenge events
+	Stop     <-chan struct{} // closed when the server starts shutting down
 }
 
-// Events are functions that the node calls. The writer's goroutine calls them unless the comment says otherwise. They
-// may be nil, except First.
+// Events holds the node's callbacks. They run on the writer's goroutine unless their comment says otherwise. First is
+// always required, and a cluster node also needs BecameLeader and LostLeadership.
 type Events struct {
 	// First returns the first events of a new log.
 	First func() []FirstEvent
@@ -82,6 +82,7 @@ func Open(cfg *Config) (*Node, error) {
 	n.Access = access.NewControl(access.Options{
 		NoAnonymous: cfg.Dialect.NoAnonymous, MetaOfMeta: cfg.Dialect.Generation >= Generation20,
 	}, n.accessList, cfg.Log)
+
 	n.writer = newWriter(n, cfg.NewID)
 	n.OnCommit(n.accessChanged)
 	return n, n.recover()
@@ -90,7 +91,7 @@ func Open(cfg *Config) (*Node, error) {
 // Run starts the writer.
 func (n *Node) Run() { n.running.Go(n.writer.run) }
 
-// Close ends the writer and closes the store. Nobody may send requests any more.
+// Close stops the writer and closes the store. No requests may be submitted once it has been called.
 func (n *Node) Close() error {
 	n.writer.close()
 	n.running.Wait()
@@ -105,14 +106,14 @@ func (n *Node) OnCommit(f func(streams []string)) { n.writer.followers = append(
 // InCluster reports whether this is a node of a cluster.
 func (n *Node) InCluster() bool { return n.member != nil }
 
-// Leadership returns the term in which this node of a cluster leads and writes, 0 if it does not lead.
+// Leadership returns the current term if this cluster node is the leader, and 0 otherwise.
 func (n *Node) Leadership() uint64 { return n.member.leadership() }
 
 // Paused reports whether this node of a cluster is paused.
 func (n *Node) Paused() bool { return n.member != nil && n.member.gate.IsClosed() }
 
-// IsShuttingDown reports whether the node refuses requests because it was told to shut down.
+// IsShuttingDown reports whether the node rejects requests because it was told to shut down.
 func (n *Node) IsShuttingDown() bool { return n.shuttingDown.Load() }
 
-// StopServing makes the node refuse requests. It returns false if the node did so already.
+// StopServing makes the node reject new requests. It returns false if it had already been called.
 func (n *Node) StopServing() (first bool) { return n.shuttingDown.CompareAndSwap(false, true) }

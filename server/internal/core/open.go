@@ -9,7 +9,8 @@ import (
 	"github.com/goeventstore/eventstore/server/internal/store"
 )
 
-// firstPosition is the position of the first event. A real server has an epoch record of this size before it.
+// firstPosition is the log position of the first event. EventStoreDB starts its log with an epoch record, so we leave a
+// gap of the same size.
 const firstPosition = quorum.EpochSize
 
 // OpenStore opens the database in a directory, or returns a new in-memory log if the directory is "".
@@ -20,11 +21,11 @@ func OpenStore(folder string) (store.Store, error) {
 	return store.OpenDisk(folder, firstPosition)
 }
 
-// recover prepares the writer for the log in the store. A new log gets its first events, and any other a new epoch.
-// Everything else is read when it is needed, so that a long log does not slow down the start.
+// recover prepares the node's log for use at startup. A new log gets its initial events, and an existing log gets an
+// epoch record. Most of the log is read only on demand, so that a long log does not slow down startup.
 func (n *Node) recover() error {
 	switch first := n.Store.Tip().Commit < 0; {
-	case n.member != nil: // the first leader writes the first events, and a node forgets all ids when it restarts
+	case n.member != nil: // a cluster's first leader initializes the log, and its nodes never reload event IDs
 	case !first:
 		if err := n.writer.loadRecentIDs(); err != nil {
 			return err
@@ -35,6 +36,7 @@ func (n *Node) recover() error {
 			return err
 		}
 	}
+
 	return n.loadSettings()
 }
 
@@ -47,10 +49,12 @@ func (w *writer) beginLog() error {
 	return w.store.Commit()
 }
 
-// beginEpoch writes the record with which a real server begins after each start. Reads skip it, and after a restore it takes
-// the position of the first lost event. It is stored as Pending, which earlier releases can read too.
+// beginEpoch writes an epoch record, as EventStoreDB does each time it starts. Reads skip the record. After a backup is
+// restored, it occupies the position of the first lost event.
 func (w *writer) beginEpoch() {
 	w.beginBatch()
+
+	// The record's kind is Pending so that earlier releases can still read the database.
 	_, err := w.stagePlaceholder(store.Pending, quorum.EpochSize)
 	if err == nil {
 		err = w.store.Commit()
@@ -60,7 +64,7 @@ func (w *writer) beginEpoch() {
 	}
 }
 
-// stageFirst stages the first events of a new log.
+// stageFirst stages the events that every new log starts with.
 func (w *writer) stageFirst() error {
 	first := w.node.events.First()
 	for i := range first {
@@ -73,18 +77,19 @@ func (w *writer) stageFirst() error {
 	return nil
 }
 
-// tailIDs and tailBytes bound how much of the log is read to find the ids of the last events.
+// At startup, the writer reloads recent event IDs from the end of the log. These limits cap how much it reads.
 const (
 	tailIDs   = 16 << 10
 	tailBytes = 16 << 20
 )
 
-// loadRecentIDs reads the ids of the last events, so that a write that a client repeats after a restart is recognised.
+// loadRecentIDs reloads the IDs of the latest events, so that a write retried after a restart is seen as a duplicate.
 func (w *writer) loadRecentIDs() error {
 	type used struct {
 		id    uuid.UUID
 		place store.Place
 	}
+
 	var tail []used
 	size := 0
 	tip := w.store.Tip()
@@ -95,6 +100,7 @@ func (w *writer) loadRecentIDs() error {
 		}
 		return len(tail) < tailIDs && size < tailBytes
 	})
+
 	for _, u := range slices.Backward(tail) {
 		w.ids.Add(u.id, u.place)
 	}

@@ -11,8 +11,8 @@ import (
 	"github.com/goeventstore/eventstore/server/internal/store"
 )
 
-// Messages of the result Error. If no record begins or ends at a position, a real server reads a length from other bytes
-// there and reports it. Here it is always 0.
+// These are EventStoreDB's messages for a read of $all at a bad position. Where EventStoreDB prints a record length
+// that it decoded from whatever bytes are at that position, we always print 0.
 const (
 	textInvalidPosition = "Invalid position."
 	textNoRecordBegins  = "Log record at actual pos %d has non-positive length: 0.  in chunk #0-0 (chunk-000000.000000)."
@@ -20,7 +20,7 @@ const (
 	textBeyondTheEnd    = "Requested position %d is greater than writer checkpoint %d when requesting to read previous record from TF."
 )
 
-// noRecordEndsBelow is the smallest size of a record. No record ends before this position.
+// noRecordEndsBelow is the size of the smallest log record, so a backward read from a lower position finds nothing.
 const noRecordEndsBelow = 8
 
 // AppendAllPage reads a page of the log and appends the body of the reply to b. w is nil for a read without a filter.
@@ -29,9 +29,12 @@ func (r *Reader) AppendAllPage(b []byte, m *messages.AllRead, w *Window) []byte 
 	a.start(m)
 	a.b = a.page.AppendHead(a.b)
 	a.run(m)
-	if a.page.Result != messages.ReadAllSuccess { // without events, and perhaps with other positions
+
+	// On failure, drop the events and re-encode the header, whose positions may have changed.
+	if a.page.Result != messages.ReadAllSuccess {
 		a.b = a.page.AppendHead(a.b[:len(b)])
 	}
+
 	if w != nil {
 		a.page.EndOfStream = a.page.Result == messages.ReadAllSuccess && m.Count > 0 && !a.full
 		return tcpext.AppendFilteredTail(a.b, &a.page)
@@ -39,7 +42,7 @@ func (r *Reader) AppendAllPage(b []byte, m *messages.AllRead, w *Window) []byte 
 	return a.page.AppendTo(a.b)
 }
 
-// maxPageTail is an upper bound for the size of the fields that follow the events of a page.
+// maxPageTail is an upper bound on the bytes that follow the events in an encoded page of $all.
 const maxPageTail = 64
 
 // ReadAllPage reads a page of the log and returns its decoded events. The caller may keep them.
@@ -48,6 +51,7 @@ func (r *Reader) ReadAllPage(m *messages.AllRead) (*messages.AllPage, []messages
 	a := allReader{Reader: *r, take: d.takeResolved}
 	a.start(m)
 	a.run(m)
+
 	if a.page.Result == messages.ReadAllSuccess {
 		switch {
 		case d.err != nil:
@@ -59,22 +63,24 @@ func (r *Reader) ReadAllPage(m *messages.AllRead) (*messages.AllPage, []messages
 	return &a.page, d.events
 }
 
-// allReader reads one page of the log.
+// allReader holds the state for reading one page of $all.
 type allReader struct {
 	Reader
-	page    messages.AllPage
-	b       []byte                                                // as in pageReader
-	take    func(r *store.Record, event, link []byte) (more bool) // as in pageReader
-	left    int32                                                 // how many more events fit on the page
-	window  *Window                                               // nil without a filter
-	full    bool                                                  // the page ended before the end of the log
-	resolve bool                                                  // links are resolved
-	last    store.Position                                        // of the event that was added or examined last
-	any     bool
+	page messages.AllPage
+	// Each event is encoded into b, unless take is set. Then take receives the event instead, and may keep it.
+	b    []byte
+	take func(r *store.Record, event, link []byte) (more bool)
+
+	left    int32          // how many more events fit on the page
+	window  *Window        // nil without a filter
+	full    bool           // a limit ended the page, so more events may follow
+	resolve bool           // whether to resolve links
+	last    store.Position // position of the last event added or skipped
+	any     bool           // whether any event has been added or skipped
 	err     error
 }
 
-// start sets the fields of a page that begins at the position in the request.
+// start initializes the page from the request. The position -1/-1 stands for the end of the log, and is replaced in m.
 func (r *allReader) start(m *messages.AllRead) {
 	r.left, r.resolve = m.Count, m.ResolveLinks
 	if m.Commit == -1 && m.Prepare == -1 && m.Count <= maxReadCount {
@@ -83,12 +89,13 @@ func (r *allReader) start(m *messages.AllRead) {
 	r.page = messages.AllPage{Commit: m.Commit, Prepare: m.Prepare, NextCommit: m.Commit, NextPrepare: m.Prepare}
 }
 
-// run reads the page. Errors become the result of the page.
+// run validates the request and reads the page. A failure is reported in the page's result.
 func (r *allReader) run(m *messages.AllRead) {
 	err := r.check(m)
 	if err == nil {
 		err = r.read(m)
 	}
+
 	switch {
 	case errors.Is(err, errDenied) && r.dialect.Generation >= Generation20:
 		r.page.Commit, r.page.Prepare = -1, -1
@@ -100,8 +107,8 @@ func (r *allReader) run(m *messages.AllRead) {
 	}
 }
 
-// check returns an error if the request is invalid or the user may not read the log. The order is that of a real
-// server.
+// check returns an error if the request is invalid or the user may not read $all. The checks run in the same order as
+// in EventStoreDB, so that clients get the same error.
 func (r *allReader) check(m *messages.AllRead) error {
 	denied := !r.mayRead(access.AllStreams)
 	switch {
@@ -117,7 +124,7 @@ func (r *allReader) check(m *messages.AllRead) error {
 	return nil
 }
 
-// fail makes the page an error without events.
+// fail marks the page as failed, with the given result and message.
 func (r *allReader) fail(result messages.ReadAllResult, text string) {
 	r.page.Result, r.page.Error, r.page.NextCommit, r.page.NextPrepare = result, text, -1, -1
 }
@@ -132,16 +139,16 @@ func (r *allReader) read(m *messages.AllRead) error {
 	return r.forward(store.Position{Commit: m.Commit, Prepare: m.Prepare})
 }
 
-// source returns the store to read the events of the page from.
+// source returns the store to read events from. It reuses record buffers unless the caller keeps the records.
 func (r *allReader) source() store.Store {
-	if r.take != nil { // the caller keeps the records
+	if r.take != nil {
 		return r.Store
 	}
 	return r.LendingStore()
 }
 
-// forward reads the events at and after a position. A record has to begin at its commit position. After the last
-// commit, the page is empty for any position.
+// forward fills the page with the events at and after from. The commit position must be a record boundary, except that
+// any position past the last commit gives an empty page.
 func (r *allReader) forward(from store.Position) error {
 	if from.Commit > r.At {
 		return nil
@@ -152,9 +159,11 @@ func (r *allReader) forward(from store.Position) error {
 	case !ok:
 		return ReadError(fmt.Sprintf(textNoRecordBegins, from.Commit))
 	}
+
 	if err := cmp.Or(r.source().Log(from, r.At, r.add), r.err); err != nil || !r.any {
 		return err
 	}
+
 	behind, err := r.endOfLast()
 	r.page.NextCommit, r.page.NextPrepare = behind, 0
 	switch {
@@ -166,19 +175,19 @@ func (r *allReader) forward(from store.Position) error {
 	return err
 }
 
-// endOfLast returns where the page's last event ends, at the place where it was written. That is not where the next record
-// begins if a scavenge has removed some.
+// endOfLast returns the log position just past the page's last event, measured from where the event was first written.
+// The next record may start later than that, because a scavenge can leave gaps.
 func (r *allReader) endOfLast() (int64, error) {
 	next, nextErr := r.begin(r.last.Prepare + 1)
 	e, err := r.lastBefore(r.last.Next())
-	if e == nil || e.Position() != r.last { // a scavenge has just removed it too
+	if e == nil || e.Position() != r.last { // a concurrent scavenge has removed the event
 		return next, cmp.Or(nextErr, err)
 	}
 	end, err := prepareEnd(e)
 	return min(end, next), cmp.Or(nextErr, err)
 }
 
-// backward reads the events that end at or before a position. A record has to end at its commit position.
+// backward fills the page with the events before end, newest first. The commit position must be a record boundary.
 func (r *allReader) backward(end store.Position) error {
 	switch {
 	case end.Commit > r.End:
@@ -186,6 +195,7 @@ func (r *allReader) backward(end store.Position) error {
 	case end.Commit < noRecordEndsBelow:
 		return nil
 	}
+
 	ends, err := r.isPlace(end.Commit)
 	switch {
 	case err != nil:
@@ -193,6 +203,7 @@ func (r *allReader) backward(end store.Position) error {
 	case !ends:
 		return ReadError(fmt.Sprintf(textNoRecordEnds, end.Commit))
 	}
+
 	before, err := r.before(end)
 	if err != nil {
 		return err
@@ -200,24 +211,28 @@ func (r *allReader) backward(end store.Position) error {
 	if err := cmp.Or(r.source().LogBackward(before, r.At, r.add), r.err); err != nil || !r.any {
 		return err
 	}
+
 	r.page.NextCommit, r.page.NextPrepare = r.last.Commit, r.last.Prepare
-	if r.last.Commit != r.last.Prepare { // the last event is part of a transaction: the next page begins after its commit
+	// The page may stop inside a transaction. Resume after its commit record, so its earlier events are not skipped.
+	if r.last.Commit != r.last.Prepare {
 		r.page.NextCommit += commitSize
 	}
 	return nil
 }
 
-// before returns the position of the first record that is not on a page that reads backward from end. If end is inside
-// a transaction, the events of the transaction that come before it are on the page.
+// before converts the position of a backward read into an exclusive upper bound for scanning the store. If end is
+// inside a transaction, the bound includes the transaction's earlier events.
 func (r *allReader) before(end store.Position) (store.Position, error) {
 	before := store.Position{Commit: end.Commit}
 	if end.Prepare >= end.Commit {
 		return before, nil
 	}
+
 	last, err := r.eventEndingAt(end.Commit)
 	if last == nil {
 		return before, err
 	}
+
 	before.Commit = last.Commit
 	last, err = r.lastBefore(store.Position{Commit: end.Prepare + 1})
 	if last != nil {
@@ -226,12 +241,13 @@ func (r *allReader) before(end store.Position) (store.Position, error) {
 	return before, err
 }
 
-// add adds an event to the page and reports whether there may be more. The page ends when it is full or larger than a
-// frame, see pageReader.append.
+// add adds a record to the page, unless it is hidden, filtered out or not an event. It reports whether to keep reading,
+// which stops on an error, at the requested count or scan limit, or when the page outgrows a TCP frame.
 func (r *allReader) add(e *store.Record) bool {
 	if e.Kind != store.Event {
 		return true
 	}
+
 	if w := r.window; w != nil {
 		w.Left--
 		picked := !r.dialect.HiddenFromAll(e.Stream)
@@ -240,7 +256,7 @@ func (r *allReader) add(e *store.Record) bool {
 				return false
 			}
 		}
-		if w.TurnIsOver() { // the other requests of the connection wait
+		if w.TurnIsOver() { // end the page early, because filtering blocks the connection's other requests
 			w.Left = 0
 		}
 		if !picked {
@@ -248,10 +264,12 @@ func (r *allReader) add(e *store.Record) bool {
 			r.full = w.Left <= 0
 			return !r.full
 		}
-	} else if r.dialect.hiddenFromPlainRead(e.Stream) { // it does not count, so only the last page can be empty
+	} else if r.dialect.hiddenFromPlainRead(e.Stream) {
+		// Hidden events do not count toward the page size. Otherwise, a page in the middle of the log could be empty.
 		r.last, r.any = e.Position(), true
 		return true
 	}
+
 	out, err := r.EventFor(e, r.resolve, r.Numbers32)
 	if err == nil && !r.mayFollow(&out) {
 		err = errTargetDenied
@@ -260,6 +278,7 @@ func (r *allReader) add(e *store.Record) bool {
 		r.err = err
 		return false
 	}
+
 	var more bool
 	if r.take != nil {
 		more = r.take(e, out.Event, out.Link)
@@ -267,36 +286,41 @@ func (r *allReader) add(e *store.Record) bool {
 		r.b = messages.AppendResolved(r.b, 3, out.Event, out.Link, e.Commit, e.Prepare)
 		more = len(r.b) <= messages.MaxFrame
 	}
+
 	r.last, r.any = e.Position(), true
 	r.left--
 	r.full = r.left <= 0 || !more || r.window != nil && r.window.Left <= 0
 	return !r.full
 }
 
-// CanReadFrom reports whether a real server can read forward from a commit position in the log. Position 0 is allowed: it
-// has a record there that clients never see.
+// CanReadFrom reports whether a forward read may start at a commit position. Position 0 is always allowed, because
+// EventStoreDB has a record there that clients never see.
 func (v View) CanReadFrom(commit int64) (bool, error) {
 	begins, err := v.isPlace(commit)
 	return begins || commit == 0, err
 }
 
-// isPlace reports whether a record begins at a position, or an event ends there. The two differ before a large append. In the
-// part of the log that was scavenged every position is accepted, as on a real server, because the record may have been removed.
+// isPlace reports whether a read may start at position, which requires that a record starts there or an event ends
+// there. Both cases are needed, because a large append leaves a gap in the log before its first event.
 func (v View) isPlace(position int64) (bool, error) {
+	// A scavenge may have removed the record, so like EventStoreDB we accept any position in the scavenged range.
 	begin, err := v.begin(position)
 	if err != nil || begin == position || position <= v.Store.ScavengedTo() {
 		return true, err
 	}
+
 	last, err := v.eventEndingAt(position)
 	return last != nil, err
 }
 
-// eventEndingAt returns the event that ends at a position, or the last one of the transaction that does. It is nil if there is none.
+// eventEndingAt returns the event that ends exactly at a log position, or nil if there is none. If a transaction ends
+// there, it returns the transaction's last event.
 func (v View) eventEndingAt(position int64) (*store.Record, error) {
 	last, err := v.lastBefore(store.Position{Commit: position})
 	if err != nil || last == nil || last.Kind != store.Event {
 		return nil, err
 	}
+
 	end, err := prepareEnd(last)
 	if last.Commit != last.Prepare {
 		end = last.Commit + commitSize
@@ -307,7 +331,7 @@ func (v View) eventEndingAt(position int64) (*store.Record, error) {
 	return last, nil
 }
 
-// begin returns the first position at or after the given one where a record begins, or the end of the log.
+// begin returns the position of the first record at or after position, or the end of the log if there is none.
 func (v View) begin(position int64) (int64, error) {
 	begin := v.End
 	err := v.Store.Log(store.Position{Commit: position}, v.End-1, func(e *store.Record) bool {

@@ -14,7 +14,7 @@ import (
 // maxReadCount is the largest number of events that a client may ask for.
 const maxReadCount = 4096
 
-// Messages of the result Error.
+// These messages are sent to the client when a read fails.
 const (
 	textReadTooBig   = "Read size too big, should be less than 4096 items"
 	textNegativeFrom = "fromEventNumber should be non negative."
@@ -38,6 +38,7 @@ func (r *Reader) AppendStreamPage(b []byte, m *messages.StreamRead) (messages.St
 // ReadStreamPage reads a page of a stream and returns its decoded events. The caller may keep them.
 func (r *Reader) ReadStreamPage(m *messages.StreamRead) (messages.StreamPage, []messages.ResolvedEvent) {
 	var d eventDecoder
+
 	p := r.streamPage(m, &pageReader{Reader: *r, take: d.takeIndexed, last: -1})
 	if p.Result == messages.ReadStreamSuccess {
 		switch {
@@ -50,9 +51,10 @@ func (r *Reader) ReadStreamPage(m *messages.StreamRead) (messages.StreamPage, []
 	return p, d.events
 }
 
-// streamPage reads a page with e if the user may read the stream. Errors become the result of the page.
+// streamPage checks the request and the user's permissions, and then reads one page of a stream using e. A failure is
+// reported in the page's result.
 func (r *Reader) streamPage(m *messages.StreamRead, e *pageReader) messages.StreamPage {
-	// The order of these checks is that of a real server.
+	// These checks run in the same order as in EventStoreDB, so that clients get the same error.
 	switch {
 	case r.dialect.Generation >= Generation20 && !r.mayRead(m.Stream):
 		return failedPage(messages.ReadStreamAccessDenied, 0, textDenied)
@@ -65,6 +67,7 @@ func (r *Reader) streamPage(m *messages.StreamRead, e *pageReader) messages.Stre
 	case m.Count <= 0:
 		return failedPage(messages.ReadStreamError, -1, r.dialect.badArgument(textMaxCount, "maxCount"))
 	}
+
 	e.resolveLinks = m.ResolveLinks
 	p, err := e.page(m)
 	switch {
@@ -81,8 +84,8 @@ func failedPage(result messages.ReadStreamResult, last int64, text string) messa
 	return messages.StreamPage{Result: result, Next: -1, Last: last, EndOfStream: true, Error: text}
 }
 
-// eventDecoder decodes the events of a page for HTTP. It also counts the bytes that they would take over TCP, because a
-// page that is too large for a frame is refused over HTTP too.
+// eventDecoder collects the decoded events of a page for the HTTP API. It also adds up their size in the TCP encoding,
+// because HTTP rejects any page that would not fit in a TCP frame.
 type eventDecoder struct {
 	events []messages.ResolvedEvent
 	names  messages.Names
@@ -90,12 +93,12 @@ type eventDecoder struct {
 	err    error
 }
 
-// takeIndexed decodes an event of a stream.
+// takeIndexed collects an event from a stream read, and reports whether to keep reading.
 func (d *eventDecoder) takeIndexed(_ *store.Record, event, link []byte) bool {
 	return d.decode(event, link, 0)
 }
 
-// takeResolved decodes an event of the log, which is sent with its positions.
+// takeResolved collects an event from a read of $all. Its size includes the two log positions that are sent with it.
 func (d *eventDecoder) takeResolved(r *store.Record, event, link []byte) bool {
 	return d.decode(event, link, 2+protowire.SizeVarint(uint64(r.Commit))+protowire.SizeVarint(uint64(r.Prepare)))
 }
@@ -109,6 +112,7 @@ func (d *eventDecoder) decode(event, link []byte, size int) bool {
 		size += tag + protowire.SizeBytes(len(link))
 	}
 	d.size += tag + protowire.SizeBytes(size)
+
 	var e messages.ResolvedEvent
 	e, d.err = DecodeResolved(event, link, &d.names)
 	d.events = append(d.events, e)
@@ -138,12 +142,14 @@ func (v View) ReadPage(m *messages.StreamRead, take func(r *store.Record)) (mess
 // pageReader reads one page of a stream.
 type pageReader struct {
 	Reader
-	b            []byte                                                // the encoded events are appended to it, unless take is set
-	take         func(r *store.Record, event, link []byte) (more bool) // gets the events instead, and may keep them
-	lent         bool                                                  // take does not keep them
+	// Each event is encoded into b, unless take is set. Then take receives the event instead.
+	b    []byte
+	take func(r *store.Record, event, link []byte) (more bool)
+	lent bool // take does not keep the records, so their memory can be reused
+
 	resolveLinks bool
-	last         int64 // the number of the event that was added last, -1 before
-	full         bool  // the page is larger than a frame, and ends with that event even if the client wanted more
+	last         int64 // number of the last event added, or -1 if there is none yet
+	full         bool  // the page was cut short, usually because it outgrew a TCP frame
 	err          error
 }
 
@@ -162,9 +168,9 @@ func (e *pageReader) page(m *messages.StreamRead) (messages.StreamPage, error) {
 	return e.forward(m, &info)
 }
 
-// forward reads the events from m.From on. If the sum of From and Count overflows, the page is empty, as on a real
-// server up to 21.10.
+// forward reads one page of a stream in ascending order, starting at m.From.
 func (e *pageReader) forward(m *messages.StreamRead, info *StreamInfo) (messages.StreamPage, error) {
+	// If this sum overflows, EventStoreDB up to 21.10 returns an empty page, and later versions read to the end.
 	end := m.From + int64(m.Count) - 1
 	if end < m.From && m.Count > 0 && e.dialect.Generation >= Generation226 {
 		end = math.MaxInt64
@@ -172,9 +178,11 @@ func (e *pageReader) forward(m *messages.StreamRead, info *StreamInfo) (messages
 	if end < info.Min {
 		return messages.StreamPage{Next: info.Min, Last: info.Last}, nil
 	}
+
 	if err := e.read(m, info, max(m.From, info.Min), end); err != nil {
 		return messages.StreamPage{}, err
 	}
+
 	p := messages.StreamPage{Next: min(end, info.Last) + 1, Last: info.Last, EndOfStream: end >= info.Last}
 	if e.last >= 0 {
 		p.Next = e.last + 1
@@ -182,6 +190,8 @@ func (e *pageReader) forward(m *messages.StreamRead, info *StreamInfo) (messages
 	if e.full {
 		p.EndOfStream = p.Next > info.Last
 	}
+
+	// From 20.6 on, if every event on the page has expired, the next page starts at the first unexpired event.
 	if e.last < 0 && info.maxAge > 0 && e.dialect.Generation >= Generation20 {
 		var err error
 		p.Next, err = e.firstYoung(m.Stream, info, max(m.From, info.Min))
@@ -191,14 +201,15 @@ func (e *pageReader) forward(m *messages.StreamRead, info *StreamInfo) (messages
 	return p, nil
 }
 
-// firstYoung returns the number of the first event from a number on that is not too old, or the number after the last
-// event. From 20.6 on, the next page begins there if all events of a page are too old.
+// firstYoung returns the number of the first event at or after from that has not expired under $maxAge. If there is
+// none, it returns the number that the stream's next event will get.
 func (e *pageReader) firstYoung(stream string, info *StreamInfo, from int64) (int64, error) {
 	next := info.Last + 1
 	oldest, err := e.oldestReadable(info)
 	if err != nil || from > info.Last {
 		return next, err
 	}
+
 	err = e.LendingStore().Events(stream, from, info.Last, e.At, func(r *store.Record) bool {
 		if r.Created >= oldest {
 			next = r.Number
@@ -208,7 +219,8 @@ func (e *pageReader) firstYoung(stream string, info *StreamInfo, from int64) (in
 	return next, err
 }
 
-// backward reads the events from m.From down, or from the last event if From is negative.
+// backward reads one page of a stream in descending order. It starts at m.From, or at the last event if that is
+// negative.
 func (e *pageReader) backward(m *messages.StreamRead, info *StreamInfo) (messages.StreamPage, error) {
 	from := m.From
 	if from < 0 {
@@ -217,6 +229,7 @@ func (e *pageReader) backward(m *messages.StreamRead, info *StreamInfo) (message
 	if from < info.Min {
 		return messages.StreamPage{Next: -1, Last: info.Last, EndOfStream: true}, nil
 	}
+
 	p := messages.StreamPage{Next: -1, Last: info.Last}
 	start := max(0, from-int64(m.Count)+1)
 	if start <= info.Min {
@@ -225,6 +238,7 @@ func (e *pageReader) backward(m *messages.StreamRead, info *StreamInfo) (message
 	if err := e.read(m, info, start, from); err != nil {
 		return messages.StreamPage{}, err
 	}
+
 	if e.full && e.last > start {
 		return messages.StreamPage{Next: e.last - 1, Last: info.Last}, nil
 	}
@@ -237,12 +251,13 @@ func (e *pageReader) backward(m *messages.StreamRead, info *StreamInfo) (message
 	return p, nil
 }
 
-// read adds the events with the numbers first to last, in the direction of m.
+// read adds the unexpired events numbered first through last to the page, in the direction that m requests.
 func (e *pageReader) read(m *messages.StreamRead, info *StreamInfo, first, last int64) error {
 	oldest, err := e.oldestReadable(info)
 	if err != nil || first > info.Last {
 		return err
 	}
+
 	add := e.add
 	if e.resolveLinks {
 		add = e.addResolved
@@ -250,11 +265,13 @@ func (e *pageReader) read(m *messages.StreamRead, info *StreamInfo, first, last 
 	if info.maxAge > 0 {
 		add = e.skipExpired(add, oldest)
 	}
+
 	last = min(last, info.Last)
 	from := e.Store
 	if e.take == nil || e.lent {
 		from = e.LendingStore()
 	}
+
 	if m.Backward {
 		err = from.EventsBackward(m.Stream, first, last, e.At, add)
 	} else {
@@ -269,20 +286,22 @@ func (e *pageReader) read(m *messages.StreamRead, info *StreamInfo, first, last 
 // add adds an event without resolving links.
 func (e *pageReader) add(r *store.Record) bool { return e.append(r, r.Encoded, nil) }
 
-// append adds an event with the link to it, and reports whether there may be more. The page ends when it is larger than
-// a frame. A real server adds the other events too, but a client that respects the limit does not read either page.
+// append adds an event, and the link to it if any, to the page. It reports whether to keep reading.
 func (e *pageReader) append(r *store.Record, event, link []byte) bool {
 	e.last = r.Number
 	if e.take != nil {
 		e.full = !e.take(r, event, link)
 		return !e.full
 	}
+
+	// Stop once the page outgrows a TCP frame. EventStoreDB keeps adding events, but a client that enforces the frame
+	// limit rejects the page either way.
 	e.b = messages.AppendIndexed(e.b, 1, event, link)
 	e.full = len(e.b) > messages.MaxFrame
 	return !e.full
 }
 
-// addResolved adds an event, and its target if it is a link.
+// addResolved adds an event to the page. If the event is a link, it also adds the event that the link points to.
 func (e *pageReader) addResolved(r *store.Record) bool {
 	var out Resolved
 	out, e.err = e.resolve(r)
@@ -292,14 +311,15 @@ func (e *pageReader) addResolved(r *store.Record) bool {
 	return e.append(r, out.Event, out.Link) && e.err == nil
 }
 
-// skipExpired returns a function that skips events created before oldest and calls add for the others. If the clock was
-// set back, an event in the middle can be too old. A real server reports a damaged index then.
+// skipExpired wraps add so that it skips events created before oldest.
 func (e *pageReader) skipExpired(add func(*store.Record) bool, oldest int64) func(*store.Record) bool {
 	return func(r *store.Record) bool {
 		switch {
 		case r.Created < oldest:
 			return true
 		case e.last >= 0 && r.Number != e.last+1 && r.Number != e.last-1:
+			// If the clock was set back, an expired event can lie between two readable events. EventStoreDB reports
+			// such a gap as a corrupt index, so we fail the read too.
 			e.err = ReadError(fmt.Sprintf("The events between %d and %d of the stream '%s' are too old.", e.last, r.Number, r.Stream))
 			return false
 		}

@@ -30,22 +30,25 @@ func (n *Node) Reader(u *access.User) Reader {
 // mayRead reports whether the user may read a stream.
 func (r *Reader) mayRead(stream string) bool { return r.access.Allowed(r.user, stream, access.Read) }
 
-// mayFollow reports whether the user may read the target of a link. From 20.6 on, the permission to read the link is enough.
+// mayFollow reports whether the user may see the event that a link points to. From 20.6 on, anyone who can read the
+// link may see its target.
 func (r *Reader) mayFollow(out *Resolved) bool {
 	return out.Target == "" || r.dialect.shared().Generation >= Generation20 || r.mayRead(out.Target)
 }
 
-// Reasons why a read is refused.
+// These errors say why a read was denied.
 var (
 	errDenied = errors.New("access denied")
-	// errTargetDenied says that a page has a link to an event that the user may not read. The whole page is refused.
+	// errTargetDenied means that a page contains a link to an event that the user may not read. It fails the whole
+	// page.
 	errTargetDenied = errors.New("the user may not read the event that a link points to")
 )
 
 // TextReadFailed tells a client that the store returned an error.
 const TextReadFailed = "The event store could not be read."
 
-// errorText returns the text that a client gets with the result Error. An error of the store is logged.
+// errorText returns the message to show a client whose read failed. Storage errors are logged, and the client gets only
+// a generic message.
 func (r *Reader) errorText(err error) string {
 	if text := ReadError(""); errors.As(err, &text) {
 		return string(text)
@@ -61,6 +64,7 @@ func (r *Reader) ReadEvent(m *messages.EventRead) (result messages.ReadEventResu
 	if err == nil && (result == messages.ReadEventNoStream || result == messages.ReadEventNotFound) {
 		result, err = r.missingMetadata(m.Stream, result)
 	}
+
 	switch {
 	case err != nil:
 		return messages.ReadEventError, Resolved{}, r.errorText(err)
@@ -74,6 +78,7 @@ func (r *Reader) resolvedEvent(m *messages.EventRead) (messages.ReadEventResult,
 	if !r.mayRead(m.Stream) {
 		return messages.ReadEventAccessDenied, Resolved{}, nil
 	}
+
 	result, record, err := r.Event(m.Stream, m.Number)
 	if err != nil || record == nil {
 		return result, Resolved{}, err
@@ -81,6 +86,7 @@ func (r *Reader) resolvedEvent(m *messages.EventRead) (messages.ReadEventResult,
 	if !m.ResolveLinks {
 		return result, Resolved{Event: record.Encoded}, nil
 	}
+
 	out, err := r.resolve(record)
 	if !r.mayFollow(&out) {
 		return messages.ReadEventAccessDenied, Resolved{}, err
@@ -88,8 +94,8 @@ func (r *Reader) resolvedEvent(m *messages.EventRead) (messages.ReadEventResult,
 	return result, out, err
 }
 
-// textTwoCharacters is the error of a real server up to 20.10 for the stream name $. It tries to remove two characters
-// from the name.
+// textTwoCharacters is the error for reading an event from the stream named "$". Up to 20.10, EventStoreDB fails
+// because it tries to strip two characters from that name, and we return the same message.
 const textTwoCharacters = "startIndex cannot be larger than length of string.\nParameter name: startIndex"
 
 // Event reads one event of a stream. The number -1 stands for the last event.
@@ -110,10 +116,12 @@ func (v View) Event(stream string, number int64) (messages.ReadEventResult, *sto
 	if number < info.Min || number > info.Last {
 		return messages.ReadEventNotFound, nil, nil
 	}
+
 	oldest, err := v.oldestReadable(&info)
 	if err != nil {
 		return messages.ReadEventError, nil, err
 	}
+
 	var found *store.Record
 	err = v.Store.Events(stream, number, number, v.At, func(r *store.Record) bool {
 		if r.Created >= oldest {
@@ -127,15 +135,17 @@ func (v View) Event(stream string, number int64) (messages.ReadEventResult, *sto
 	return messages.ReadEventSuccess, found, nil
 }
 
-// missingMetadata changes the result if the metadata of an existing stream are missing. A real server then reports
-// success without an event. Up to 20.10 it takes every name that begins with $ for the name of a metastream, and
-// removes the first two characters to get the name of the stream.
+// missingMetadata adjusts the result of a read that found no event. If the read asked for the metadata of an existing
+// stream, EventStoreDB reports success without an event, so we do too.
 func (v View) missingMetadata(stream string, result messages.ReadEventResult) (messages.ReadEventResult, error) {
+	// Up to 20.10, EventStoreDB treats any name that starts with "$" as a metastream, and strips two characters to get
+	// the stream's name. It counts those characters in UTF-16 code units.
 	rest, ok := strings.CutPrefix(stream, "$")
 	second, size := utf8.DecodeRuneInString(rest)
-	if !ok || len(rest) <= size || second > 0xFFFF || second != '$' && v.dialect.Generation >= Generation2110 { // .NET counts characters in UTF-16
+	if !ok || len(rest) <= size || second > 0xFFFF || second != '$' && v.dialect.Generation >= Generation2110 {
 		return result, nil
 	}
+
 	head, err := v.Store.Head(rest[size:], v.At)
 	if err == nil && head.Last >= 0 && !head.Tombstoned {
 		return messages.ReadEventSuccess, nil

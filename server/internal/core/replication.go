@@ -12,39 +12,39 @@ import (
 	"github.com/goeventstore/eventstore/server/internal/store"
 )
 
-// replication is the part of the writer that only a node of a cluster has.
+// replication holds the writer's state for running in a cluster.
 //
-// The writer of the leader stages what it has decided and proposes it to the cluster. The events become readable, and
-// the replies are sent, when a majority has them. Meanwhile the writer goes on, so that many proposals may wait. A
-// request that waits too long gets a timeout as its reply, although it may still be committed. The writers of the other
-// nodes stage what the cluster has committed, and forward requests to the leader.
+// The leader's writer stages each batch and proposes it to the cluster. Once a majority has the batch, its events
+// become readable and the replies are sent. The writer does not wait for this, so many proposals can be pending. A
+// request that waits too long gets a timeout, although it may still be committed.
 //
-// The writer holds the lock of the cluster while it does this, so that the log cannot change under it.
+// A follower's writer applies what the cluster has committed, and forwards requests to the leader. In either role, the
+// writer holds the cluster's lock while it works, so that the replicated log cannot change under it.
 type replication struct {
 	member *Member
-	world  *quorum.World // the state of the cluster, valid while the writer has the lock
-	count  uint64        // of forwarded requests, to match the replies
-	// timer fires at the first deadline of a proposal or a forwarded request.
+	world  *quorum.World // the cluster's state; valid only while the writer holds the cluster's lock
+	count  uint64        // numbers the forwarded requests, so that replies can be matched to them
+	// timer fires when the next proposal or forwarded request times out.
 	timer *time.Timer
 
 	leads     bool
 	resigning bool
 	term      uint64
-	staged    int // how many entries of the log are in the store
-	published int // how many of these can be read
-	leader    int // negative if there is none
+	staged    int // how many replicated log entries are in the store
+	published int // how many replicated log entries are visible to readers
+	leader    int // the leader's node ID, or negative if there is no leader
 
-	records   []store.Record // staged for the current batch
-	proposals []proposal     // not published yet
-	forwarded []forwarded    // without a reply yet, in the order of their counts and deadlines
+	records   []store.Record // the records staged by the current batch
+	proposals []proposal     // staged batches that are not yet visible to readers
+	forwarded []forwarded    // requests awaiting the leader's reply, oldest first
 }
 
-// proposal is what the leader has staged in one batch.
+// proposal is a staged batch that becomes readable once the cluster has committed it.
 type proposal struct {
-	entries  int // the length of the log with the proposal
+	entries  int // length of the replicated log, including this batch
 	tip      store.Tip
 	streams  []string
-	requests []*Request // those that still wait for a reply
+	requests []*Request // the batch's requests that have not been answered yet
 	due      time.Time
 }
 
@@ -55,14 +55,15 @@ func newReplication(m *Member) *replication {
 	return r
 }
 
-// followCluster takes up changes of the cluster: its log, its leader and replies to forwarded requests.
+// followCluster brings this node up to date with the cluster. Taking the cluster's lock does all the work: it applies
+// new log entries, leader changes and replies to forwarded requests.
 func (w *writer) followCluster() {
 	w.lockCluster()
 	w.unlockCluster()
 }
 
-// lockCluster locks the cluster and takes up its changes. It waits while the node is paused. It returns false if the
-// node has ended.
+// lockCluster locks the cluster and brings this node up to date with it. It blocks while the node is paused. It returns
+// false if the node has stopped or cannot store the replicated log. The caller must unlock the cluster either way.
 func (w *writer) lockCluster() bool {
 	r := w.replication
 	r.member.gate.Wait(w.node.Stop)
@@ -75,17 +76,20 @@ func (w *writer) lockCluster() bool {
 	if r.member.ended || !world.Up(r.member.id) {
 		return false
 	}
+
 	s := world.Status(r.member.id)
 	if r.leads && (!s.Leads || s.Term != r.term) {
 		w.lostLeadership(&s)
 	}
 	r.leader, r.resigning = s.Leader, s.Resigning
+
 	if err := w.applyLog(&s); err != nil {
 		w.node.Log.LogAttrs(context.Background(), slog.LevelError, "cannot store the replicated log", slog.Any("err", err))
 		return false
 	}
 	r.world = world
 	world.Applied(r.member.id, r.staged)
+
 	if s.Leads && !r.leads {
 		w.becameLeader(&s)
 	}
@@ -93,11 +97,12 @@ func (w *writer) lockCluster() bool {
 	return true
 }
 
-// unlockCluster unlocks the cluster and sets the timer to the next deadline.
+// unlockCluster sends buffered replies, unlocks the cluster, and sets the timer for the next request timeout.
 func (w *writer) unlockCluster() {
 	r := w.replication
 	w.flush()
 	r.member.cluster.Unlock()
+
 	var due time.Time
 	if i := slices.IndexFunc(r.proposals, func(p proposal) bool { return slices.ContainsFunc(p.requests, (*Request).canTimeOut) }); i >= 0 {
 		due = r.proposals[i].due
@@ -105,6 +110,7 @@ func (w *writer) unlockCluster() {
 	if len(r.forwarded) > 0 && (due.IsZero() || r.forwarded[0].due.Before(due)) {
 		due = r.forwarded[0].due
 	}
+
 	if due.IsZero() {
 		r.timer.Stop()
 		return
@@ -112,23 +118,24 @@ func (w *writer) unlockCluster() {
 	r.timer.Reset(time.Until(due))
 }
 
-// canTimeOut reports whether a proposed request gets a reply at its deadline. Links wait until they are committed or the node
-// no longer leads, so that the projections do not write them twice.
+// canTimeOut reports whether a request may time out while it waits for a majority. A projection's links may not: they
+// wait until they are committed or leadership is lost. Otherwise, the projection could retry and write them twice.
 func (r *Request) canTimeOut() bool { return r.links == nil }
 
-// applyLog stages the entries of the cluster's log that this node does not have yet, and publishes the committed ones.
-// The leader takes all entries, the other nodes only committed ones.
+// applyLog copies new entries of the replicated log into this node's store, and makes the committed entries readable. A
+// follower copies only committed entries, and the leader copies all of them.
 func (w *writer) applyLog(s *quorum.Status) error {
 	r := w.replication
 	until := s.Committed
 	if s.Leads {
 		until = len(s.Log)
 	}
+
 	for ; r.staged < until; r.staged++ {
 		e := s.Log[r.staged]
 		w.streams = w.streams[:0]
 		w.end = e.End
-		w.skipIDs = true // a real node remembers only the ids that it has written as the leader
+		w.skipIDs = true // like EventStoreDB, cache only the event IDs that this node wrote as leader
 		err := w.put(e.Stored())
 		w.skipIDs = false
 		if err != nil {
@@ -136,39 +143,46 @@ func (w *writer) applyLog(s *quorum.Status) error {
 		}
 		r.proposals = append(r.proposals, proposal{entries: r.staged + 1, tip: r.member.store.Staged(), streams: slices.Clone(w.streams)})
 	}
+
 	w.publish(s.Committed)
 	return nil
 }
 
-// publish makes proposals readable up to an entry of the log, and sends the replies for them.
+// publish makes the replicated log readable up to the given length, and replies to the requests that waited for it.
 func (w *writer) publish(entries int) {
 	r := w.replication
 	for len(r.proposals) > 0 && r.proposals[0].entries <= entries {
 		p := r.proposals[0]
 		r.proposals[0] = proposal{}
 		r.proposals = r.proposals[1:]
+
 		r.member.store.CommitTo(p.tip)
 		r.published = p.entries
 		w.streams = append(w.streams[:0], p.streams...)
 		w.notifyFollowers()
+
 		for _, request := range p.requests {
 			w.reply(request)
 		}
 	}
+
 	r.member.published.Store(int64(r.published))
 }
 
-// lostLeadership is called when this node is no longer the leader. Proposals that are not committed stay staged: the
-// next leader either commits them, or this node has to start again without them. Their requests time out.
-//
-// A leader of a dialect before 20.10 publishes these proposals, although they may be lost, and may confirm them; see
-// Rules.PublishesUncommitted. The groups end first, so that they do not see these events.
+// lostLeadership steps this node down as leader and answers all requests that were waiting for a majority, normally
+// with a timeout. Their records stay staged: either the next leader commits them, or this node must restart without
+// them.
 func (w *writer) lostLeadership(s *quorum.Status) {
 	r := w.replication
 	r.leads = false
 	r.member.term.Store(0)
+
+	// Stop the persistent subscriptions first, so that they never see the uncommitted events published below.
 	w.node.events.LostLeadership()
 	w.publish(s.Committed)
+
+	// Before 20.6, a leader that steps down exposes uncommitted events to readers, although they may be lost. Some
+	// versions also acknowledge those writes, so their replies are left unchanged. See Rules.PublishesUncommitted.
 	for _, p := range r.proposals {
 		for _, request := range p.requests {
 			switch {
@@ -176,11 +190,12 @@ func (w *writer) lostLeadership(s *quorum.Status) {
 				request.NotReady = true
 			case p.entries > s.Exposed || !w.rules(request).confirmsUncommitted():
 				request.Answer = RefusedWrite(messages.CommitTimeout, -1)
-			case request.Answer.Result != messages.Success: // the refusal may depend on events that will be lost
+			case request.Answer.Result != messages.Success: // the rejection may be based on events that will be lost
 				request.NotReady = true
 			}
 		}
 	}
+
 	w.publish(s.Exposed)
 	for i := range r.proposals {
 		for _, request := range r.proposals[i].requests {
@@ -190,7 +205,7 @@ func (w *writer) lostLeadership(s *quorum.Status) {
 	}
 }
 
-// becameLeader is called when this node has become the leader. Everything in its log is committed by then.
+// becameLeader sets this node up as the new leader. Its whole log is already committed at this point.
 func (w *writer) becameLeader(s *quorum.Status) {
 	r := w.replication
 	r.leads, r.term = true, s.Term
@@ -198,6 +213,8 @@ func (w *writer) becameLeader(s *quorum.Status) {
 	if err := w.node.events.BecameLeader(); err != nil {
 		w.node.Log.LogAttrs(context.Background(), slog.LevelError, "cannot load persistent subscriptions", slog.Any("err", err))
 	}
+
+	// In a new cluster, the log holds only epoch records, and the leader must write the initial events.
 	if slices.ContainsFunc(s.Log, func(e *quorum.Entry) bool { return !e.Begins }) {
 		return
 	}
@@ -208,13 +225,15 @@ func (w *writer) becameLeader(s *quorum.Status) {
 	}
 }
 
-// propose decides a batch and proposes it if this node is the leader. Otherwise it forwards the requests to the leader.
+// propose handles a batch of requests on a cluster node. The leader stages the batch and proposes it to the cluster.
+// Any other node forwards or rejects the requests.
 func (w *writer) propose(batch []*Request) {
 	r := w.replication
 	alive := w.lockCluster()
 	defer w.unlockCluster()
+
 	switch {
-	case !alive: // the node has ended, and its connections are closed
+	case !alive: // a stopped node's connections are closed, so there is nobody to reply to
 		return
 	case !r.leads || r.resigning || w.node.shuttingDown.Load():
 		for _, request := range batch {
@@ -222,6 +241,8 @@ func (w *writer) propose(batch []*Request) {
 		}
 		return
 	}
+
+	// Reject scavenges, and links that a projection produced in a different leadership term.
 	batch = slices.DeleteFunc(slices.Clone(batch), func(request *Request) bool {
 		switch {
 		case request.links != nil && request.links.Term != r.term:
@@ -234,6 +255,7 @@ func (w *writer) propose(batch []*Request) {
 		w.reply(request)
 		return true
 	})
+
 	r.records = r.records[:0]
 	if err := w.stageAll(batch); err != nil {
 		w.failBatch(batch, err)
@@ -248,7 +270,7 @@ const textNoScavenge = "An embedded cluster does not support scavenging."
 
 func (r *Request) isScavenge() bool { return r.links == nil && r.Command == messages.ScavengeDatabase }
 
-// refuseScavenge sets the reply to a request for a scavenge.
+// refuseScavenge fills in the error reply for a scavenge request, because a cluster does not support scavenging.
 func (w *writer) refuseScavenge(r *Request) {
 	atOnce := w.node.Dialect.Generation >= Generation50
 	switch {
@@ -261,7 +283,8 @@ func (w *writer) refuseScavenge(r *Request) {
 	}
 }
 
-// proposeStaged proposes what was staged for a batch.
+// proposeStaged proposes the staged records to the cluster. The requests in batch are answered once a majority has
+// them.
 func (w *writer) proposeStaged(batch []*Request) {
 	r := w.replication
 	p := proposal{entries: r.staged, tip: r.member.store.Staged(), due: w.timeouts.deadline(commitTimeout)}
@@ -269,6 +292,7 @@ func (w *writer) proposeStaged(batch []*Request) {
 		r.staged++
 		p.entries, p.streams = r.staged, slices.Clone(w.streams)
 	}
+
 	for _, request := range batch {
 		if request.Answer.Result == messages.CommitTimeout {
 			w.replyAtTimeout(request)
@@ -276,6 +300,7 @@ func (w *writer) proposeStaged(batch []*Request) {
 			p.requests = append(p.requests, request)
 		}
 	}
+
 	r.proposals = append(r.proposals, p)
 	if len(r.records) > 0 {
 		r.world.Propose(r.member.id, &quorum.Entry{Commit: p.tip.Commit, End: p.tip.End, Records: slices.Clone(r.records)})
@@ -283,20 +308,22 @@ func (w *writer) proposeStaged(batch []*Request) {
 	w.publish(r.world.Status(r.member.id).Committed)
 }
 
-// replyToOverdue replies to the requests that have waited too long for a majority or for the leader.
+// replyToOverdue times out the requests that have waited too long for a majority or for the leader.
 func (w *writer) replyToOverdue() {
 	r := w.replication
 	if !w.lockCluster() {
 		w.unlockCluster()
-		r.timer.Stop() // the requests are still overdue, so it would fire again at once
+		r.timer.Stop() // otherwise the unanswered requests would make it fire again immediately
 		return
 	}
+
 	now := time.Now()
 	for i := range r.proposals {
 		p := &r.proposals[i]
 		if p.due.After(now) {
 			break
 		}
+
 		p.requests = slices.DeleteFunc(p.requests, func(request *Request) bool {
 			if !request.canTimeOut() {
 				return false
@@ -306,6 +333,7 @@ func (w *writer) replyToOverdue() {
 			return true
 		})
 	}
+
 	w.timeOutForwarded(now)
 	w.unlockCluster()
 }

@@ -9,21 +9,21 @@ import (
 // Requester sends requests to the writer and receives the replies. The writer's goroutine calls its methods, so they
 // must not block. Requesters are compared with ==.
 type Requester interface {
-	// Reply takes the reply to a request. It may hold the reply back until Flush. It must not keep o and c.
+	// Reply delivers the reply to a request. It may buffer the reply until Flush. It must not keep o or c.
 	Reply(o *Origin, c *Outcome)
-	// Flush sends the replies that were held back. The writer calls it after each batch, and before it replies to
-	// another requester. So replies leave in the order in which they were given.
+	// Flush sends the buffered replies. The writer calls it after each batch, and before it replies to another
+	// requester, so replies leave in the order in which they were produced.
 	Flush()
-	// BodyReleased says that the writer has released the events of a request of this size. The reply is still to come.
+	// BodyReleased reports that the writer has freed the events of a request of this size. The reply is still to come.
 	BodyReleased(size int)
 }
 
-// Origin says who sent a request. It has what is needed to reply.
+// Origin identifies the sender of a request, so that the writer can reply.
 type Origin struct {
 	Requester Requester
-	ID        messages.ID // of the client's request
+	ID        messages.ID // correlation ID of the client's request
 	Command   messages.Command
-	Size      int // what the request counts toward the share of its session
+	Size      int // bytes counted against the session's limit on outstanding requests
 }
 
 // Outcome is the result of a request.
@@ -35,12 +35,12 @@ type Outcome struct {
 	NotReady    bool          // there is no leader; if it is set, Answer does not count
 }
 
-// Failed reports whether nothing was written.
+// Failed reports whether the request did not succeed. A write that timed out may still be committed.
 func (c *Outcome) Failed() bool {
 	return c.NotReady || c.Refusal != "" || c.Answer.Result != messages.Success
 }
 
-// reply sends the outcome of a request to its requester, and releases the request. Every request gets its reply here.
+// reply sends a request's outcome to its sender and returns the request to the pool. r must not be used afterward.
 func (w *writer) reply(r *Request) {
 	w.replyTo(&r.Origin, &r.Outcome)
 	w.release(r)
@@ -54,7 +54,7 @@ func (w *writer) replyTo(o *Origin, c *Outcome) {
 	o.Requester.Reply(o, c)
 }
 
-// flush makes the last requester send the replies that it holds back.
+// flush sends any buffered replies. Only the requester that received the latest reply can have any.
 func (w *writer) flush() {
 	if w.lastRequester != nil {
 		w.lastRequester.Flush()
@@ -62,7 +62,7 @@ func (w *writer) flush() {
 	}
 }
 
-// callback is a requester that passes each reply to a function.
+// callback adapts a function to the Requester interface.
 type callback struct {
 	done func(c *Outcome)
 }

@@ -7,12 +7,12 @@ import (
 	"github.com/goeventstore/eventstore/server/internal/quorum"
 )
 
-// Rules say what differs between the versions of a real server. The switches are those of server.Dialect, and
-// Generation decides about everything else.
+// Rules describes the EventStoreDB version that the server emulates. The flags mirror the fields of server.Dialect, and
+// Generation determines all other behavior.
 type Rules struct {
 	Numbers32, NoIdentify, OmitZeros, LeaderNames, Filtered, TLS, NoAnonymous, NoIndexes, NoAppendRecords bool
 
-	// Kurrent is true for dialects 26.0 and 26.1, which follow KurrentDB 26.1.0 over gRPC. All other dialects follow 23.10.6.
+	// Kurrent is true for dialects 26.0 and 26.1, whose gRPC API follows KurrentDB 26.1.0. All others follow 23.10.6.
 	Kurrent bool
 	// CountsWholeEvents makes metadata and types count toward MaxAppendSize, as they always do with Kurrent.
 	CountsWholeEvents bool
@@ -22,17 +22,19 @@ type Rules struct {
 	// These are the options of a real server, in bytes. With 0, only the default limits of each protocol apply.
 	MaxAppendSize, MaxAppendEventSize int
 
-	origin *Rules // the rules from which forGRPC has made these, else nil
+	origin *Rules // the rules that these gRPC rules were derived from, or nil
 }
 
-// forGRPC returns the rules for requests over gRPC. They are at least those of 23.10.
+// forGRPC returns the rules for gRPC requests, which emulate at least version 23.10 even if the server's version is
+// older.
 func (d *Rules) forGRPC() *Rules {
 	rules := *d
 	rules.Generation, rules.origin = max(d.Generation, Generation2310), d
 	return &rules
 }
 
-// shared returns the rules for what must be the same for all protocols: permissions and stored formats.
+// shared returns the server's base rules, without the adjustments for gRPC. Use it for behavior that must be the same
+// over every protocol, such as permissions and stored formats.
 func (d *Rules) shared() *Rules {
 	if d.origin != nil {
 		return d.origin
@@ -88,19 +90,20 @@ func (d *Rules) SoftDeleteNumber() int64 {
 	return messages.DeletedNumber
 }
 
-// PublishesUncommitted reports whether a leader that steps down lets clients read the events that no majority has. Up
-// to 3.9 a real leader indexes all that it has written. In 4.1 and 5.0, IndexCommitterService does so when the node stops
-// leading. From 20.6 on it never passes the replication checkpoint.
+// PublishesUncommitted reports whether a leader that steps down lets clients read events that have not reached a
+// majority. Up to 3.9, a real leader indexes all that it has written. In 4.1 and 5.0, IndexCommitterService does so
+// when the node stops leading. From 20.6 on, the index never passes the replication checkpoint.
 func (d *Rules) PublishesUncommitted() bool { return d.Generation < Generation20 }
 
-// ReadsAsLeader reports whether a node in a state serves reads that require the leader. From 23.10 on, one that has just
-// been elected does, although it may not show the last writes of its predecessor yet.
+// ReadsAsLeader reports whether a node in state s serves reads that require the leader. From 23.10 on, a newly elected
+// leader already does, although it may not show the previous leader's last writes yet.
 func (d *Rules) ReadsAsLeader(s quorum.State) bool {
 	isEarly := s == quorum.PreMaster && d.shared().Generation >= Generation2310
 	return s == quorum.Master || isEarly
 }
 
-// confirmsUncommitted reports whether such a leader also confirms their writes. In 3.9 that needs the acks of a majority.
+// confirmsUncommitted reports whether a leader that steps down acknowledges writes that have not reached a majority.
+// Versions 4.1 and 5.0 do. Version 3.9 makes such writes readable too, but needs a majority to acknowledge them.
 func (d *Rules) confirmsUncommitted() bool {
 	return d.PublishesUncommitted() && d.Generation >= Generation41
 }
@@ -113,7 +116,7 @@ func (d *Rules) GroupRules() groups.Rules {
 	}
 }
 
-// AdaptWriteAnswer changes the reply to a write from that of 4.1 to that of this version.
+// AdaptWriteAnswer converts a write reply from the format of 4.1 to the format of the emulated version.
 func (d *Rules) AdaptWriteAnswer(a *messages.AppendCompleted) {
 	switch {
 	case d.Generation <= Generation394:
@@ -129,7 +132,7 @@ func (d *Rules) JSON(r *dotnet.JSONReader) *dotnet.JSONReader {
 	return r
 }
 
-// refusedRead returns the text of a refused read. Older versions have none.
+// refusedRead returns the error message for a read that is denied access. Versions before 20.6 send no message.
 func (d *Rules) refusedRead() string {
 	if d.Generation >= Generation20 {
 		return textDenied
@@ -137,8 +140,7 @@ func (d *Rules) refusedRead() string {
 	return ""
 }
 
-// badArgument returns the text of .NET for an argument that is not valid. .NET Core, on which 20.6 and later versions
-// run, has another form.
+// badArgument formats an invalid-argument message as .NET does. The format changed in 20.6, which runs on .NET Core.
 func (d *Rules) badArgument(text, argument string) string {
 	if d.Generation >= Generation20 {
 		return text + " (Parameter '" + argument + "')"

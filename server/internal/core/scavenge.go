@@ -15,7 +15,7 @@ import (
 	"github.com/goeventstore/eventstore/server/internal/store"
 )
 
-// The events that a scavenge writes.
+// A scavenge records its progress as events. These are the names and values that it uses.
 const (
 	scavengesStream         = "$scavenges"
 	typeScavengeStarted     = "$scavengeStarted"
@@ -27,17 +27,19 @@ const (
 	scavengeResultFailed    = "Failed"
 )
 
-// scavenge is one run. A separate goroutine finds the records that can be removed, and the writer then removes them in
-// small steps. At the end it compacts the store, and other requests wait for that.
+// scavenge tracks one run of removing deleted and expired records from the log. A background goroutine finds the
+// records, and the writer then removes them in small steps. Finally the writer compacts the store, which blocks other
+// requests.
 type scavenge struct {
 	request *Request
 	id      uuid.UUID
 	stream  string
-	began   time.Time // the start of the run
-	v       View      // with the time of the start of the run
+	began   time.Time
+	v       View // snapshot of the log, with the clock frozen at the start of the run
 	stop    <-chan struct{}
 
-	found store.Scavenged // set by the separate goroutine, like saved and err
+	// The background goroutine sets these fields before it hands the run back to the writer.
+	found store.Scavenged
 	saved int64
 	err   error
 }
@@ -49,10 +51,12 @@ func (n *Node) StartScavenge(by *access.User) {
 	n.submitLocal(r, func(*Outcome) {})
 }
 
-// startScavenge begins a run. The request gets its reply when the run ends; newer versions reply when it begins. As on
-// a real server, a run that is in progress is reported even to users who may not start one.
+// startScavenge handles a scavenge request by registering a new run and staging its start event. From 5.0 on, the
+// client gets its reply when the run starts. Older versions reply when it finishes.
 func (w *writer) startScavenge(r *Request) error {
 	atOnce := r.atOnce || w.node.Dialect.Generation >= Generation50
+
+	// Like EventStoreDB, report a running scavenge before checking the user's permissions.
 	if w.scavenge != nil {
 		r.Scavenged = scavengeCompleted(pb.ScavengeDatabaseCompleted_InProgress, textScavengeInProgress)
 		if atOnce {
@@ -60,6 +64,7 @@ func (w *writer) startScavenge(r *Request) error {
 		}
 		return nil
 	}
+
 	s := &scavenge{request: r, id: w.newID(), began: time.Now(), stop: w.node.Stop}
 	s.stream = scavengesStream + "-" + s.id.String()
 	if !r.User.IsOperator() {
@@ -70,11 +75,13 @@ func (w *writer) startScavenge(r *Request) error {
 		}
 		return w.writeCompleted(s, scavengeResultFailed, &text)
 	}
+
 	w.scavenge = s
 	w.node.scavenging.Store(&s.id)
 	if atOnce {
 		r.Scavenged = scavengeBegun(pb.ScavengeDatabaseResponse_Started, s.id)
 	}
+
 	metadata := scavengesMetadata
 	if w.node.Dialect.Generation >= Generation20 {
 		metadata = scavengesMetadata20
@@ -82,6 +89,7 @@ func (w *writer) startScavenge(r *Request) error {
 	if _, _, err := w.write(metaPrefix+s.stream, TypeMetadata, 1, []byte(metadata)); err != nil {
 		return err
 	}
+
 	started := scavengeStarted{ID: s.id.String(), Endpoint: w.node.endpoint}
 	if w.node.Dialect.Generation == Generation2110 {
 		started.scavengeOptions = &scavengeOptions{MergeChunks: true, Threads: 1}
@@ -90,14 +98,14 @@ func (w *writer) startScavenge(r *Request) error {
 	return err
 }
 
-// scavengeStarted is the data of the first event of a run.
+// scavengeStarted is the JSON body of the event that records the start of a scavenge.
 type scavengeStarted struct {
 	ID       string `json:"scavengeId"`
 	Endpoint string `json:"nodeEndpoint"`
 	*scavengeOptions
 }
 
-// scavengeOptions are in this event on 21.10 only.
+// scavengeOptions holds the extra fields that only version 21.10 includes in a scavenge's start event.
 type scavengeOptions struct {
 	AlwaysKeepScavenged bool `json:"alwaysKeepScavenged"`
 	MergeChunks         bool `json:"mergeChunks"`
@@ -105,12 +113,13 @@ type scavengeOptions struct {
 	Threads             int  `json:"threads"`
 }
 
-// runScavenge starts the goroutine that finds what can be removed. The start of the run is committed by then.
+// runScavenge starts the background search for removable records. Call it once the run's start event is committed.
 func (w *writer) runScavenge() {
 	s := w.scavenge
 	now := w.batchTime
 	s.v = w.node.View()
 	s.v.now = func() time.Time { return now }
+
 	w.node.running.Go(func() {
 		if wait := w.node.events.BeforeScavenge; wait != nil {
 			s.err = wait(context.Background())
@@ -122,13 +131,15 @@ func (w *writer) runScavenge() {
 	})
 }
 
-// canRemove reports whether a record can be removed.
+// canRemove reports whether the scavenge may remove a record, and if so counts its size as saved space. It fails once
+// the server is stopping, which aborts the search.
 func (s *scavenge) canRemove(r *store.Record) (bool, error) {
 	select {
 	case <-s.stop:
 		return false, ErrClosed
 	default:
 	}
+
 	gone, err := s.isObsolete(r)
 	if gone {
 		s.saved += int64(len(r.Encoded))
@@ -136,15 +147,17 @@ func (s *scavenge) canRemove(r *store.Record) (bool, error) {
 	return gone, err
 }
 
-// isObsolete follows the rules of a real server. It keeps tombstones and the last event of each stream, whatever the
-// metadata say. It also keeps the parts of transactions, because positions inside a commit refer to them.
+// isObsolete reports whether a record is no longer needed, by EventStoreDB's rules. Tombstones are always kept, and so
+// is the last event of any stream that is not hard-deleted, whatever its metadata says.
 func (s *scavenge) isObsolete(r *store.Record) (bool, error) {
 	switch {
 	case r.Kind == store.Void || r.Kind == store.Blank:
 		return true, nil
 	case r.Kind == store.Pending || r.Number == store.DeletedNumber:
+		// The records of a transaction must stay, because positions inside its commit refer to them.
 		return false, nil
 	}
+
 	info, err := s.v.Info(r.Stream)
 	switch {
 	case err != nil:
@@ -156,11 +169,13 @@ func (s *scavenge) isObsolete(r *store.Record) (bool, error) {
 	case r.Number < info.Min:
 		return true, nil
 	}
+
 	oldest, err := s.v.oldestReadable(&info)
-	return err == nil && r.Created < oldest, nil // if the limit cannot be computed, no event is too old
+	return err == nil && r.Created < oldest, nil // if the $maxAge cutoff cannot be computed, nothing expires
 }
 
-// stepScavenge removes some of the records that were found. After the last step it ends the run.
+// stepScavenge removes the next group of obsolete records. After the last group, it compacts the store, records the
+// result in the log, and replies if the client is still waiting.
 func (w *writer) stepScavenge() {
 	s := w.scavenge
 	if s.found != nil {
@@ -169,12 +184,16 @@ func (w *writer) stepScavenge() {
 			Signal(w.scavenging)
 			return
 		}
-		if s.err = err; err == nil { // also if nothing was found, because an earlier run may have ended before this step
+
+		// Compact even if this run found nothing, because an earlier run may have been interrupted before compacting.
+		if s.err = err; err == nil {
 			s.err = w.store.Compact(s.stop)
 		}
 	}
+
 	w.scavenge = nil
 	w.node.scavenging.Store(nil)
+
 	w.beginBatch()
 	result, text := pb.ScavengeDatabaseCompleted_Success, (*string)(nil)
 	name := scavengeResultSucceeded
@@ -186,13 +205,14 @@ func (w *writer) stepScavenge() {
 	if err == nil {
 		err = w.store.Commit()
 	}
-	if err != nil { // the records are removed, whether or not this is in the log
+	if err != nil { // the removal stands even if its completion event cannot be stored
 		w.rollback(err)
 	} else {
 		w.notifyFollowers()
 	}
-	if s.request == nil { // it got its reply when the run began
-		return
+
+	if s.request == nil {
+		return // the client was answered when the run started
 	}
 	m := &pb.ScavengeDatabaseCompleted{Result: &result, Error: text, TotalSpaceSaved: &s.saved}
 	took := int32(min(time.Since(s.began).Milliseconds(), 1<<31-1))
@@ -202,13 +222,14 @@ func (w *writer) stepScavenge() {
 	w.flush()
 }
 
-// writeCompleted writes the last event of a run and the links to all of its events. A real server writes the first link
-// when the first event is committed, which for a short run is after the last event.
+// writeCompleted stages a scavenge's completion event, and then links all of the run's events into $scavenges.
+// EventStoreDB writes the first link once the start event is committed, which for a short run gives the same order.
 func (w *writer) writeCompleted(s *scavenge, result string, text *string) error {
-	var chunk *int // the last chunk that was scavenged: from 21.10 on
+	var chunk *int // the last scavenged chunk, reported from 21.10 on
 	if w.node.Dialect.Generation >= Generation2110 {
 		chunk = new(int)
 	}
+
 	last, ok, err := w.write(s.stream, typeScavengeCompleted, 1, encodeTrace(struct {
 		ID       string  `json:"scavengeId"`
 		Endpoint string  `json:"nodeEndpoint"`
@@ -218,13 +239,14 @@ func (w *writer) writeCompleted(s *scavenge, result string, text *string) error 
 		Saved    int64   `json:"spaceSaved"`
 		Chunk    *int    `json:"maxChunkScavenged,omitempty"`
 	}{s.id.String(), w.node.endpoint, result, text, timeSpan(time.Since(s.began)), s.saved, chunk}))
+
 	for n := int64(0); ok && err == nil && n <= last; n++ {
 		_, _, err = w.write(scavengesStream, TypeLink, 0, fmt.Appendf(nil, "%d@%s", n, s.stream))
 	}
 	return err
 }
 
-// write stages an event of the server itself and returns its number. It returns false if the stream is hard-deleted.
+// write stages an event generated by the server, and returns its number. ok is false if the stream is hard-deleted.
 func (w *writer) write(stream, eventType string, contentType int32, data []byte) (number int64, ok bool, err error) {
 	r := Request{Write: messages.Append{Stream: stream, Expected: ExpectAny, Events: []messages.NewEvent{
 		{ID: w.newID(), Type: eventType, ContentType: contentType, Data: data},
@@ -246,6 +268,7 @@ func timeSpan(d time.Duration) string {
 	if d >= day {
 		days = fmt.Sprintf("%d.", d/day)
 	}
+
 	text := fmt.Sprintf("%s%02d:%02d:%02d", days, d%day/time.Hour, d%time.Hour/time.Minute, d%time.Minute/time.Second)
 	if ticks := d % time.Second / 100; ticks > 0 {
 		text += fmt.Sprintf(".%07d", ticks)
@@ -253,12 +276,12 @@ func timeSpan(d time.Duration) string {
 	return text
 }
 
-// scavengeBegun returns the reply of versions that reply when a run begins.
+// scavengeBegun builds the immediate reply to a scavenge request, as sent from 5.0 on.
 func scavengeBegun(result pb.ScavengeDatabaseResponse_ScavengeResult, id uuid.UUID) *pb.ScavengeDatabaseResponse {
 	return &pb.ScavengeDatabaseResponse{Result: &result, ScavengeId: proto.String(id.String())}
 }
 
-// scavengeCompleted returns the reply to a request that did not start a run.
+// scavengeCompleted builds the reply to a scavenge request that could not start, in the format used before 5.0.
 func scavengeCompleted(result pb.ScavengeDatabaseCompleted_ScavengeResult, text string) *pb.ScavengeDatabaseCompleted {
 	return &pb.ScavengeDatabaseCompleted{Result: &result, Error: &text, TotalTimeMs: new(int32), TotalSpaceSaved: new(int64)}
 }

@@ -8,14 +8,15 @@ import (
 	"github.com/goeventstore/eventstore/messages/pb"
 )
 
-// errNoScavenge is returned when this node does not scavenge, because it is not the leader.
+// errNoScavenge is returned when a scavenge could not start, for example because the node is part of a cluster.
 var errNoScavenge = errors.New("the node cannot scavenge now")
 
-// BeginScavenge asks the writer to begin a scavenge, and waits until it has begun. It returns the id of the run. If
-// another run is in progress, it returns the id of that one and false.
+// BeginScavenge asks the writer to start a scavenge, waits until it has started, and returns its ID. If a scavenge is
+// already running, it returns that scavenge's ID and false.
 func (n *Node) BeginScavenge(by *access.User) (id string, begun bool, err error) {
 	r := n.NewRequest()
 	r.Command, r.User, r.atOnce = messages.ScavengeDatabase, by, true
+
 	known := make(chan *pb.ScavengeDatabaseResponse, 1) // so that the writer does not block
 	n.submitLocal(r, func(c *Outcome) {
 		reply, _ := c.Scavenged.(*pb.ScavengeDatabaseResponse)

@@ -16,15 +16,15 @@ const (
 	ExpectHardDeleted int64 = -6
 )
 
-// Several is an append to several streams. The writer decides all parts before it stages an event, and stages all
-// events in one batch. A batch is one commit of the store and one entry in the log of a cluster. So all events are
-// stored, or none.
+// Several is an atomic append to several streams. The writer validates all parts before it stages any event, and stages
+// all events in one batch. A batch is one commit of the store and one entry in a cluster's log, so either all events
+// are stored or none.
 type Several struct {
 	Parts []Part // one for each stream
-	Order []int  // for each event in the order of the log, the index of its part
+	Order []int  // for each event, in log order, the index of its part
 }
 
-// Part is what a Several asks of one stream. A part without events is only a check.
+// Part is the portion of a multi-stream append for one stream. A part without events only checks the stream's version.
 type Part struct {
 	messages.Append
 
@@ -49,6 +49,7 @@ func EventSize(e *messages.NewEvent) int {
 func (n *Node) AppendSeveral(s *Several) (Outcome, error) {
 	r := n.NewRequest()
 	r.Command, r.GRPC, r.several = messages.WriteEvents, true, s
+
 	outcome := make(chan Outcome, 1) // so that the writer does not block
 	n.submitLocal(r, func(c *Outcome) { outcome <- *c })
 	select {
@@ -59,13 +60,13 @@ func (n *Node) AppendSeveral(s *Several) (Outcome, error) {
 	}
 }
 
-// concerns reports whether s writes or checks one of these streams or their metadata. s may be nil.
+// concerns reports whether s writes to or checks any of the given streams, or their metadata. s may be nil.
 func (s *Several) concerns(streams map[string]bool) bool {
 	return s != nil && slices.ContainsFunc(s.Parts, func(p Part) bool { return streams[strings.TrimPrefix(p.Stream, metaPrefix)] })
 }
 
-// appendSeveral decides an append to several streams and stages its events. If all of its events are in the log
-// already, it succeeds whatever its checks say now. If only some are, it fails.
+// appendSeveral validates a multi-stream append and stages its events. If all of the events are already in the log, the
+// request is a retry and succeeds even if its version checks would now fail. If only some are, it fails.
 func (w *writer) appendSeveral(r *Request) error {
 	parts := r.several.Parts
 	decisions := make([]decision, len(parts))
@@ -80,6 +81,7 @@ func (w *writer) appendSeveral(r *Request) error {
 		failed = failed || p.Failed
 		repeated = repeated && (len(p.Events) == 0 || d.verdict == idempotent || d.verdict == undecided)
 	}
+
 	switch {
 	case repeated:
 		return w.repeatSeveral(r, decisions)
@@ -90,18 +92,21 @@ func (w *writer) appendSeveral(r *Request) error {
 	return w.stageSeveral(r, decisions)
 }
 
-// decidePart is decide with the further rules of checks.
+// decidePart validates one stream's part of a multi-stream append, after assigning any missing event IDs.
 func (w *writer) decidePart(p *Part) (decision, error) {
 	for i := range p.Events {
 		if e := &p.Events[i]; e.ID == (uuid.UUID{}) {
 			e.ID = w.newID()
 		}
 	}
+
 	expected := p.Expected
 	if expected == ExpectSoftDeleted || expected == ExpectHardDeleted {
 		expected = ExpectAny
 	}
 	d, err := w.decide(w.node.GRPCRules, p.Stream, expected, p.Events)
+
+	// A part may require that its stream is deleted. If the part has no events, a deleted stream also passes as absent.
 	onlyCheck, gone := len(p.Events) == 0, d.verdict == streamDeleted
 	switch {
 	case onlyCheck && p.Expected == ExpectHardDeleted && gone,
@@ -114,7 +119,8 @@ func (w *writer) decidePart(p *Part) (decision, error) {
 	return d, err
 }
 
-// state returns the state of the stream as a failed part reports it.
+// state returns the stream version to report when a part of a multi-stream append fails. This is the last event number,
+// or a special value if the part failed because the stream is deleted.
 func (d *decision) state() int64 {
 	switch {
 	case d.verdict != streamDeleted:
@@ -125,7 +131,7 @@ func (d *decision) state() int64 {
 	return ExpectSoftDeleted
 }
 
-// repeatSeveral replies to an append whose events are all in the log.
+// repeatSeveral fills in the reply to a retried multi-stream append, whose events are all in the log already.
 func (w *writer) repeatSeveral(r *Request, decisions []decision) error {
 	position := int64(-1)
 	for i := range decisions {
@@ -137,17 +143,19 @@ func (w *writer) repeatSeveral(r *Request, decisions []decision) error {
 			r.Answer = RefusedWrite(messages.CommitTimeout, -1)
 			return nil
 		}
+
 		a, err := w.repeatedWrite(w.node.GRPCRules, p.Stream, d)
 		if err != nil {
 			return err
 		}
 		p.State, position = a.Last, max(position, a.Commit)
 	}
+
 	r.Answer = completed(-1, -1, position)
 	return nil
 }
 
-// stageSeveral stages all events, and then new metadata for the streams that they undelete.
+// stageSeveral stages the events of a multi-stream append, and then reopens any soft-deleted streams among its targets.
 func (w *writer) stageSeveral(r *Request, decisions []decision) (err error) {
 	parts := r.several.Parts
 	var undeletions []undeletion
@@ -159,10 +167,11 @@ func (w *writer) stageSeveral(r *Request, decisions []decision) (err error) {
 		if err != nil {
 			return err
 		}
-		if u.stream != "" && !slices.Contains(undeletions, u) { // a stream and its metastream have the same one
+		if u.stream != "" && !slices.Contains(undeletions, u) { // a stream and its metastream may both be written
 			undeletions = append(undeletions, u)
 		}
 	}
+
 	var position int64
 	for _, i := range r.several.Order {
 		p := &parts[i]
@@ -172,11 +181,13 @@ func (w *writer) stageSeveral(r *Request, decisions []decision) (err error) {
 			return err
 		}
 	}
+
 	for _, u := range undeletions {
 		if err := w.undelete(u, w.batchTime); err != nil {
 			return err
 		}
 	}
+
 	r.Answer = completed(-1, -1, position)
 	return nil
 }

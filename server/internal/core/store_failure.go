@@ -9,23 +9,24 @@ import (
 	"github.com/goeventstore/eventstore/messages/pb"
 )
 
-// If a batch cannot be stored, for example because the disk is full, the writer rolls it back and refuses all of its
+// If a batch cannot be stored, for example because the disk is full, the writer rolls it back and rejects all of its
 // requests. Reads continue, and writes succeed again as soon as the store accepts them.
 
-// textNotStored is the reply to the clients. The error of the store is in the log of the server.
+// textNotStored is the message that clients get when the store rejects a write. The cause is only logged.
 const textNotStored = "The write failed and nothing was changed. See the server's log messages for the cause."
 
-// ErrNotStored says that the store has refused the links of the projections.
+// ErrNotStored means that the store rejected the links that a projection tried to write.
 var ErrNotStored = errors.New("the database is rejecting writes")
 
-// failBatch rolls a batch back and replies to its requests. If the rollback fails too, nobody knows whether the batch
-// was stored. The replies are timeouts in this case, and nothing is written any more.
+// failBatch rolls back a batch that could not be stored, and sends an error to each of its requests.
 func (w *writer) failBatch(batch []*Request, cause error) {
 	known := w.rollback(cause)
 	for _, r := range batch {
 		if s := w.scavenge; s != nil && s.request == r {
 			w.scavenge = nil
 		}
+
+		// If the rollback failed too, the batch may or may not be stored. A timeout tells the client exactly that.
 		r.Answer = RefusedWrite(messages.CommitTimeout, -1)
 		switch {
 		case r.Command == messages.ScavengeDatabase && w.node.Dialect.Generation < Generation50:
@@ -38,18 +39,20 @@ func (w *writer) failBatch(batch []*Request, cause error) {
 	w.flush()
 }
 
-// rollback restores the state before the current batch. It returns false if the store cannot say whether it has done
-// so.
+// rollback discards the current batch and restores the writer's earlier state. It returns false if the store's rollback
+// fails, which leaves it unknown whether the batch was stored. All later writes then fail until a restart.
 func (w *writer) rollback(cause error) (known bool) {
 	known = true
 	if w.fatal == nil {
 		w.fatal = w.store.Rollback()
 		known = w.fatal == nil
 	}
+
 	w.end = w.store.Tip().End
 	w.ids.TakeBack(w.idsMark)
 	w.transactions.endBatch(false)
 	w.node.metadata.forget()
+
 	if !w.storeFailing {
 		w.storeFailing = true
 		w.node.Log.LogAttrs(context.Background(), slog.LevelError, "the database is rejecting writes",

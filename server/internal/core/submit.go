@@ -8,11 +8,11 @@ import (
 	"github.com/goeventstore/eventstore/messages"
 )
 
-// errWriterEnded is returned when the writer has ended without a reply to the request.
+// errWriterEnded is returned when the writer stops before it has answered a request.
 var errWriterEnded = errors.New("the server has stopped writing")
 
-// Write asks the writer to append events, and waits for the reply. The writer keeps the slice of the events. Permissions
-// are not checked. The functions that the writer calls must not call it.
+// Write appends events and waits for the reply, without checking permissions. The writer takes ownership of m.Events.
+// Callbacks that run on the writer's goroutine must not call Write, because it would deadlock.
 func (n *Node) Write(m *messages.Append) (messages.AppendCompleted, error) {
 	r := n.NewRequest()
 	r.Command, r.Write = messages.WriteEvents, *m
@@ -50,8 +50,8 @@ func (n *Node) DeleteAsync(stream string, expected int64, done func(*messages.Ap
 	n.submitLocal(r, func(c *Outcome) { done(&c.Answer) })
 }
 
-// submitLocal submits a request that is not forwarded: a node that does not lead refuses it. The writer calls done,
-// which must not block.
+// submitLocal submits a request that must run on this node, so a follower rejects it instead of forwarding it. The
+// writer's goroutine calls done with the outcome, so done must not block.
 func (n *Node) submitLocal(r *Request, done func(*Outcome)) {
 	r.Requester, r.local = &callback{done}, true
 	n.Submit(r)
@@ -62,6 +62,7 @@ func (n *Node) submitAndWait(r *Request) (messages.AppendCompleted, error) {
 	answer := make(chan messages.AppendCompleted, 1) // so that the writer does not block
 	r.Requester = &callback{func(c *Outcome) { answer <- c.Answer }}
 	n.Submit(r)
+
 	select {
 	case a := <-answer:
 		return a, nil
@@ -70,8 +71,8 @@ func (n *Node) submitAndWait(r *Request) (messages.AppendCompleted, error) {
 	}
 }
 
-// RepliesEnded returns a channel that is closed when requests may get no reply any more. A single node replies until its
-// writer ends. A node of a cluster ends like a killed process, and replies to nothing while it is closed.
+// RepliesEnded returns a channel that is closed once pending requests may never be answered. A standalone node replies
+// until its writer exits. A cluster node stops like a killed process, and answers nothing once it starts shutting down.
 func (n *Node) RepliesEnded() <-chan struct{} {
 	if n.InCluster() {
 		return n.Stop
@@ -79,7 +80,7 @@ func (n *Node) RepliesEnded() <-chan struct{} {
 	return n.writer.ended
 }
 
-// assignIDs gives ids to events without one. Only events of the server itself have none.
+// assignIDs generates an ID for each event that lacks one. Only events that the server itself creates can lack an ID.
 func (w *writer) assignIDs(r *Request) {
 	for i := range r.Write.Events {
 		if e := &r.Write.Events[i]; e.ID == (uuid.UUID{}) {
@@ -88,7 +89,7 @@ func (w *writer) assignIDs(r *Request) {
 	}
 }
 
-// JSONEvent returns an event of the server itself, with JSON as its data.
+// JSONEvent returns an event with JSON data, for the server's own writes. The writer assigns its ID.
 func JSONEvent(eventType string, data []byte) messages.NewEvent {
 	return messages.NewEvent{Type: eventType, ContentType: 1, Data: data}
 }

@@ -6,20 +6,21 @@ import (
 	"github.com/goeventstore/eventstore/server/internal/store"
 )
 
-// startTransaction begins a transaction. Its id is the position of the record that a real server writes here. The
-// expected version is checked by the commit.
+// startTransaction opens a transaction. As in EventStoreDB, its ID is the log position of its start record. The
+// expected version is not checked until the commit.
 func (w *writer) startTransaction(r *Request) error {
 	if r.Answer.Result != messages.Success {
 		return nil
 	}
+
 	id, err := w.stagePlaceholder(store.Pending, recordSize(r.Write.Stream, &messages.NewEvent{}))
 	r.Transaction = id
 	w.transactions.add(&transaction{id: id, stream: r.Write.Stream, expected: r.Write.Expected})
 	return err
 }
 
-// writeTransaction keeps the events of a write until the commit. As on a real server, a write after a commit succeeds
-// and its events are lost. So does a write to an unknown transaction, which versions from 20.6 on refuse.
+// writeTransaction adds events to a transaction, which buffers them until the commit. As in EventStoreDB, a write that
+// arrives after the commit succeeds, but its events are discarded.
 func (w *writer) writeTransaction(r *Request) error {
 	t := w.transactions.find(r.Transaction)
 	switch {
@@ -27,8 +28,9 @@ func (w *writer) writeTransaction(r *Request) error {
 		r.Answer = RefusedWrite(messages.AccessDenied, -1)
 		return nil
 	case t == nil:
-		return nil
+		return nil // before 20.6, a write to an unknown transaction succeeds and its events are discarded
 	}
+
 	now := w.batchTime
 	for i := range r.Write.Events {
 		e := &r.Write.Events[i]
@@ -42,18 +44,21 @@ func (w *writer) writeTransaction(r *Request) error {
 	return nil
 }
 
-// commitTransaction decides a transaction like one write of all its events with the expected version of its start. The
-// first commit ends the transaction, even if it fails: events that are written later are not part of it.
+// commitTransaction validates and stages a transaction's events as a single append, using the expected version given
+// when the transaction started.
 func (w *writer) commitTransaction(r *Request) error {
 	t := w.transactions.find(r.Transaction)
 	if t == nil || !w.node.Access.Allowed(r.User, t.stream, access.Write) {
 		r.Answer = RefusedWrite(messages.AccessDenied, -1)
 		return nil
 	}
+
+	// The first commit attempt closes the transaction to new events, even if it fails. Each attempt gets a log record.
 	t.ended = true
-	if _, err := w.stagePlaceholder(store.Pending, recordSize(t.stream, &messages.NewEvent{})); err != nil { // the record of the attempt to commit
+	if _, err := w.stagePlaceholder(store.Pending, recordSize(t.stream, &messages.NewEvent{})); err != nil {
 		return err
 	}
+
 	records, err := w.transactionRecords(t)
 	if err != nil {
 		return err
@@ -66,12 +71,15 @@ func (w *writer) commitTransaction(r *Request) error {
 	if err != nil {
 		return err
 	}
+
 	switch d.verdict {
 	case streamDeleted:
 		r.Answer = RefusedWrite(messages.StreamDeleted, -1)
 	case wrongVersion:
 		r.Answer = RefusedWrite(messages.WrongExpectedVersion, d.info.Last)
-	case idempotent, undecided: // a real server commits in two steps, and has finished the first commit when it decides the second
+	case idempotent, undecided:
+		// A repeated commit succeeds even if the first is still only staged. EventStoreDB commits in two steps, and has
+		// finished the first commit by the time it checks the second.
 		r.Answer, err = w.repeatedWrite(w.rules(r), t.stream, &d)
 		return err
 	default:
@@ -80,14 +88,15 @@ func (w *writer) commitTransaction(r *Request) error {
 	return nil
 }
 
-// appendTransaction stages the events of a transaction. They keep their own positions, and their commit position is
-// that of the commit record.
+// appendTransaction stages the events of a validated transaction. Each event keeps the prepare position at which it was
+// written, and all of them share the position of the commit record.
 func (w *writer) appendTransaction(r *Request, t *transaction, d *decision, records []store.Record) error {
 	now := w.batchTime
 	undeletion, err := w.undeletionFor(t.stream, d)
 	if err != nil {
 		return err
 	}
+
 	commit := w.end
 	first, last := d.info.Last+1, d.info.Last+int64(len(records))
 	for i := range records {
@@ -96,12 +105,14 @@ func (w *writer) appendTransaction(r *Request, t *transaction, d *decision, reco
 			return err
 		}
 	}
+
 	if len(records) == 0 {
 		records = []store.Record{{Kind: store.Void, Commit: commit, Prepare: commit}}
 	}
 	if err := w.stageRecords(commitSize, records); err != nil {
 		return err
 	}
+
 	w.transactions.committed(t, first, last)
 	r.Answer = completed(first, last, commit)
 	if undeletion.stream != "" {
@@ -110,11 +121,12 @@ func (w *writer) appendTransaction(r *Request, t *transaction, d *decision, reco
 	return nil
 }
 
-// transactionRecords returns the events of a transaction. After the commit they are read from the log.
+// transactionRecords returns a transaction's events, which are read from the log once it has been committed.
 func (w *writer) transactionRecords(t *transaction) ([]store.Record, error) {
 	if !t.done {
 		return append([]store.Record(nil), t.events...), nil
 	}
+
 	var records []store.Record
 	err := w.store.Events(t.stream, t.first, t.last, store.Staged, func(r *store.Record) bool {
 		records = append(records, *r)

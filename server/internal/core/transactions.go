@@ -6,44 +6,46 @@ import (
 	"github.com/goeventstore/eventstore/server/internal/store"
 )
 
-// maxTransactionBytes bounds the memory of transactions that are not committed. It is twice the size of the largest
-// frame. Clients can leave transactions open for ever, so the least recently used ones are forgotten.
+// maxTransactionBytes limits the memory used by all transactions together. It is twice the largest TCP frame. Clients
+// can leave transactions open forever, so the least recently used ones are evicted at this limit.
 const maxTransactionBytes = 128 << 20
 
-// transactionSize is an upper bound for the memory of a transaction, or of an event in it, without its strings and data.
+// transactionSize is an upper bound on the fixed memory overhead of one transaction, or of one event in it.
 const transactionSize = 256
 
-// transaction is a transaction that can be committed, or has been.
+// transaction holds the state of a client's transaction. It is kept after the commit, so that the commit can be
+// retried.
 type transaction struct {
-	id       int64 // the position of its first record
+	id       int64 // log position of the transaction's start record
 	stream   string
 	expected int64
-	// events have their own positions in Prepare. Number is the index in the transaction.
+	// events buffers the events until the commit. Until then, each record's Number is its index in this slice, and its
+	// Prepare is the log position at which it was written.
 	events []store.Record
-	ended  bool // there was an attempt to commit: later events are not part of the transaction
+	ended  bool // a commit was attempted, so later events are discarded
 
-	done        bool  // it is committed, and its events are in the stream
-	first, last int64 // the numbers of these events
+	done        bool  // the commit succeeded, and the events are in the stream
+	first, last int64 // event numbers that the commit assigned
 
 	size int
 	used *list.Element
 }
 
-// transactions are those that the server knows. Only the writer uses them.
+// transactions is an LRU cache of open and recently committed transactions. Only the writer goroutine may use it.
 type transactions struct {
 	limit int
 	size  int
 	byID  map[int64]*transaction
-	used  list.List // the most recently used one is at the back
+	used  list.List // ordered from least to most recently used
 
-	touched []*transaction // used by the current batch
+	touched []*transaction // the transactions that the current batch has used
 }
 
 func newTransactions(limit int) transactions {
 	return transactions{limit: limit, byID: make(map[int64]*transaction)}
 }
 
-// find returns the transaction with an id, nil if there is none.
+// find returns the transaction with the given ID and marks it as recently used. It returns nil if the ID is unknown.
 func (all *transactions) find(id int64) *transaction {
 	t := all.byID[id]
 	if t != nil {
@@ -53,14 +55,15 @@ func (all *transactions) find(id int64) *transaction {
 	return t
 }
 
-// endBatch is called after each batch. If the batch was not stored, the transactions that it used are forgotten,
-// because their events are not known.
+// endBatch must be called after each batch of writes. If the batch was not stored, it drops the transactions that the
+// batch used, because their buffered events may no longer match the log.
 func (all *transactions) endBatch(stored bool) {
 	for _, t := range all.touched {
 		if !stored && all.byID[t.id] == t {
 			all.forget(t)
 		}
 	}
+
 	clear(all.touched)
 	all.touched = all.touched[:0]
 }
@@ -79,23 +82,24 @@ func (all *transactions) add(t *transaction) {
 	all.addSize(t, transactionSize+len(t.stream))
 }
 
-// addEvent adds an event to a transaction.
 func (all *transactions) addEvent(t *transaction, r store.Record) {
 	t.events = append(t.events, r)
 	all.addSize(t, transactionSize+len(r.Type)+len(r.Encoded))
 }
 
-// committed releases the events of a transaction, which are in the log now.
+// committed marks a transaction as committed and frees its buffered events, which are now in the log.
 func (all *transactions) committed(t *transaction, first, last int64) {
 	t.done, t.first, t.last, t.events = true, first, last, nil
 	all.addSize(t, transactionSize+len(t.stream)-t.size)
 }
 
-// addSize adds to the size of a transaction. If all of them are too large, it forgets the least recently used ones.
+// addSize adjusts the memory counted for t. It then evicts the least recently used transactions until the total is
+// within the limit.
 func (all *transactions) addSize(t *transaction, by int) {
 	if all.byID[t.id] != t {
-		return // it was forgotten while events were added
+		return // t has already been evicted
 	}
+
 	t.size += by
 	all.size += by
 	for all.size > all.limit {

@@ -6,9 +6,9 @@ import (
 	"github.com/goeventstore/eventstore/server/internal/store"
 )
 
-// The gRPC side sends events one by one, and not in pages. These are the parts of a read that it needs for that.
+// The gRPC API streams events one at a time instead of in pages. This file has the building blocks for those reads.
 
-// GRPCReader is Reader for a request over gRPC, see Rules.forGRPC.
+// GRPCReader returns a reader of the committed log that follows the version rules for gRPC requests.
 func (n *Node) GRPCReader(u *access.User) Reader {
 	r := n.Reader(u)
 	r.dialect = n.GRPCRules
@@ -31,8 +31,8 @@ func (r *Reader) FirstOfAll(from store.Position, backward bool) (at store.Positi
 	return a.last, a.left == 0 && a.page.Result == messages.ReadAllSuccess, a.page
 }
 
-// FirstReadable returns the number of the first event of a stream that its metadata do not hide, or the number after the
-// last event.
+// FirstReadable returns the number of a stream's first event that is neither truncated nor expired. If there is none,
+// it returns the number that the next event will get.
 func (r *Reader) FirstReadable(stream string, info *StreamInfo) (int64, error) {
 	switch {
 	case !info.Exists():

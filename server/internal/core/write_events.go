@@ -18,7 +18,7 @@ const (
 	ExpectInvalid      int64 = -3
 )
 
-// The limits for the data, the metadata and two bytes for each character of the type, see Rules.fits.
+// These limits cap the size of one event: its data, its metadata, and two bytes for each character of its type.
 const (
 	maxRecordSize = 16 << 20
 	maxEventSize  = maxRecordSize - 10_000
@@ -33,8 +33,8 @@ const (
 	textForwardTimeout = "Forwarding timeout"
 )
 
-// ValidWrite reports whether a write is valid, whatever is in the log. It also replaces bytes in names that are not
-// UTF-8.
+// ValidWrite reports whether a write is well formed, without looking at the log. It also replaces invalid UTF-8 in the
+// stream name and the event types.
 func (d *Rules) ValidWrite(m *messages.Append) bool {
 	m.Stream = dotnet.DecodeUTF8(m.Stream)
 	if m.Stream == "" || m.Stream == metaPrefix || m.Expected == ExpectInvalid || m.Expected < ExpectStreamExists {
@@ -43,8 +43,7 @@ func (d *Rules) ValidWrite(m *messages.Append) bool {
 	return d.ValidEvents(m.Events)
 }
 
-// ValidEvents reports whether events are valid, whatever is in the log. It also replaces bytes in their types that are
-// not UTF-8.
+// ValidEvents reports whether events are well formed. It also replaces invalid UTF-8 in their types.
 func (d *Rules) ValidEvents(events []messages.NewEvent) bool {
 	for i := range events {
 		e := &events[i]
@@ -56,44 +55,47 @@ func (d *Rules) ValidEvents(events []messages.NewEvent) bool {
 	return true
 }
 
-// fits reports whether an event is small enough. From 20.6 to 23.10 a real server compares only the data with
-// maxEventSize. Its writer then fails on a record above maxRecordSize, which is refused here.
+// fits reports whether an event is within the size limit of the emulated version.
 func (d *Rules) fits(e *messages.NewEvent) bool {
 	size := EventSize(e)
 	if d.Generation >= Generation20 && d.Generation <= Generation2310 {
+		// From 20.6 to 23.10, EventStoreDB validates only the size of the data. An oversized record then fails in its
+		// writer, so we reject that case here.
 		return len(e.Data) <= maxEventSize && size <= maxRecordSize
 	}
 	return size <= maxEventSize
 }
 
-// verdict is the decision about a write.
+// verdict is the result of checking a write's expected version and event IDs against the log.
 type verdict uint8
 
 const (
-	appendAll verdict = iota
-	idempotent
-	undecided // it repeats events that are not committed yet
+	appendAll  verdict = iota // the write is accepted
+	idempotent                // the write is a retry of events that are already committed
+	undecided                 // the write is a retry of events that are staged but not yet committed
 	wrongVersion
 	streamDeleted
 )
 
-// decision is a verdict and what is needed to carry it out.
+// decision holds the result of validating a write, along with the stream state needed to act on it.
 type decision struct {
 	verdict     verdict
 	info        StreamInfo
-	first, last int64 // the events that the write repeats
-	newest      int64 // the highest of their numbers
+	first, last int64 // for a retry, the numbers that its first and last events already have
+	newest      int64 // for a retry, the highest number found for its cached event IDs
 }
 
-// decide decides a write, or a delete, which counts as a write of one event. A write is idempotent if its events are in
-// the log already.
+// decide checks a write against the current state of its stream, without staging anything. The write is accepted,
+// rejected, or recognized as a retry because its events are already in the log. A delete is checked as a write of one
+// event.
 func (w *writer) decide(rules *Rules, stream string, expected int64, events []messages.NewEvent) (decision, error) {
 	info, err := w.staged().Info(stream)
 	if err != nil {
 		return decision{}, err
 	}
+
 	d := decision{info: info}
-	// The metastream of a hard-deleted stream stays writable if it was ever written.
+	// A hard-deleted stream rejects all writes. Its metastream stays writable only if it already has events.
 	if info.head.Tombstoned || (info.Deleted && info.Last < 0) {
 		d.verdict = streamDeleted
 		return d, nil
@@ -108,18 +110,22 @@ func (w *writer) decide(rules *Rules, stream string, expected int64, events []me
 			return d, nil
 		}
 	}
+
 	switch {
 	case expected == ExpectAny || expected == ExpectStreamExists:
 		err = w.decideAny(&d, stream, events)
-		// Over TCP, a real server never replies to a write whose last event is before its first one.
+		// A retry may list its events in a different order, so that the last precedes the first. EventStoreDB never
+		// answers such a write over TCP. We reject it, so that the client does not hang.
 		if d.verdict == idempotent && d.last < d.first && rules != w.node.GRPCRules {
 			d.verdict = wrongVersion
 		}
 	case expected < info.Last:
 		err = w.decideBehind(&d, stream, expected, events)
-	case expected > info.Last: // the ids do not matter here
+	case expected > info.Last: // a conflict, even if the event IDs are already known
 		d.verdict = wrongVersion
 	}
+
+	// A retry can be acknowledged only if the original write has been committed.
 	if d.verdict == idempotent && err == nil {
 		var committed store.Head
 		committed, err = w.store.Head(stream, w.store.Tip().Commit)
@@ -127,15 +133,15 @@ func (w *writer) decide(rules *Rules, stream string, expected int64, events []me
 			d.verdict = undecided
 		}
 	}
-	return d, err // appendAll if nothing else was decided: the ids do not matter
+	return d, err // by default the write is accepted, even if it reuses event IDs
 }
 
-// idsOfWrite is how many ids the writer remembers of a write. A write may be so large that all of its ids would take
-// the place of those of every other recent write. The log has the rest.
+// idsOfWrite is how many event IDs of a single write are cached for duplicate detection. Without this limit, one huge
+// write could evict the IDs of all other recent writes. The remaining IDs are looked up in the log.
 const idsOfWrite = 1000
 
-// decideAny decides a write without an exact expected version. It is idempotent if the remembered ids say that its
-// events are in the stream.
+// decideAny checks for duplicates in a write that has no exact expected version. It uses the cache of recent event IDs.
+// The write is new if its first event is not in the stream, a retry if all of its events are, and a conflict otherwise.
 func (w *writer) decideAny(d *decision, stream string, events []messages.NewEvent) error {
 	for i := range events[:min(len(events), idsOfWrite)] {
 		place, known := w.ids.Find(events[i].ID)
@@ -145,11 +151,13 @@ func (w *writer) decideAny(d *decision, stream string, events []messages.NewEven
 			}
 			return nil
 		}
+
 		if i == 0 {
 			d.first = place.Number
 		}
 		d.last, d.newest = place.Number, max(d.newest, place.Number)
 	}
+
 	same, err := w.hasRest(stream, d.last+1, d.info.Last, events)
 	d.last += int64(max(0, len(events)-idsOfWrite))
 	switch {
@@ -162,17 +170,20 @@ func (w *writer) decideAny(d *decision, stream string, events []messages.NewEven
 	return err
 }
 
-// hasRest reports whether the events of a stream from number first on are those of a write after its first idsOfWrite
-// ones. last is the end of the stream. Events that a scavenge has removed are not compared.
+// hasRest finishes the duplicate check for a long write, whose later event IDs are not cached. It reports whether those
+// events appear in the stream starting at number first. last is the stream's last event number. Events that a scavenge
+// has removed are not compared.
 func (w *writer) hasRest(stream string, first, last int64, events []messages.NewEvent) (same bool, err error) {
 	if len(events) <= idsOfWrite {
 		return true, nil
 	}
+
 	events = events[idsOfWrite:]
 	end := first + int64(len(events)) - 1
 	if end > last {
 		return false, nil
 	}
+
 	same = true
 	err = w.staged().LendingStore().Events(stream, first, end, store.Staged, func(r *store.Record) bool {
 		same = r.ID == events[r.Number-first].ID
@@ -181,13 +192,14 @@ func (w *writer) hasRest(stream string, first, last int64, events []messages.New
 	return same, err
 }
 
-// decideBehind decides a write whose expected version is lower than the last event. It is idempotent if its events are
-// the ones that follow the expected version.
+// decideBehind checks a write whose expected version is older than the stream's current version. The write is a retry
+// if its events are exactly the ones that follow the expected version. Otherwise it is normally a conflict.
 func (w *writer) decideBehind(d *decision, stream string, expected int64, events []messages.NewEvent) error {
 	d.verdict = wrongVersion
 	if len(events) == 0 {
 		return nil
 	}
+
 	for i := range events[:min(len(events), idsOfWrite)] {
 		number := expected + 1 + int64(i)
 		same, err := w.hasIDAt(events[i].ID, stream, number)
@@ -196,7 +208,7 @@ func (w *writer) decideBehind(d *decision, stream string, expected int64, events
 		}
 		if !same {
 			if i == 0 && expected == ExpectNoStream && d.info.softDeleted {
-				d.verdict = appendAll
+				d.verdict = appendAll // a soft-deleted stream counts as nonexistent
 			}
 			return nil
 		}
@@ -204,16 +216,19 @@ func (w *writer) decideBehind(d *decision, stream string, expected int64, events
 	if same, err := w.hasRest(stream, expected+1+idsOfWrite, d.info.Last, events); err != nil || !same {
 		return err
 	}
+
 	d.verdict = idempotent
 	d.first, d.last = expected+1, expected+int64(len(events))
 	return nil
 }
 
-// hasIDAt reports whether the event of a stream with a number has this id.
+// hasIDAt reports whether the stream's event with the given number has the given ID. It tries the ID cache before the
+// log.
 func (w *writer) hasIDAt(id uuid.UUID, stream string, number int64) (same bool, err error) {
 	if place, known := w.ids.Find(id); known && place.Number == number && place.Stream == stream {
 		return true, nil
 	}
+
 	err = w.store.Events(stream, number, number, store.Staged, func(r *store.Record) bool {
 		same = r.ID == id
 		return false
@@ -221,20 +236,23 @@ func (w *writer) hasIDAt(id uuid.UUID, stream string, number int64) (same bool, 
 	return same, err
 }
 
-// append decides a write and stages its events.
+// append validates an append request and stages its events.
 func (w *writer) append(r *Request) error {
 	d, err := w.decide(w.rules(r), r.Write.Stream, r.Write.Expected, r.Write.Events)
 	if err != nil {
 		return err
 	}
-	if rules := w.node.Dialect; len(r.Write.Events) == 0 && rules.Kurrent && !rules.NoAppendRecords { // both came with 26.0.3
+
+	// 26.0.3 changed how empty appends are checked. It also added the AppendRecords call, so that identifies the
+	// version.
+	if rules := w.node.Dialect; len(r.Write.Events) == 0 && rules.Kurrent && !rules.NoAppendRecords {
 		d.acceptDeleted(r.Write.Expected)
 	}
 	return w.carryOut(r, &d)
 }
 
-// acceptDeleted changes the decision about a write without events to that of versions from 26.0.3 on. For them it is a
-// check, which a deleted stream passes with NoStream. It still undeletes a soft-deleted one.
+// acceptDeleted lets an append without events succeed on a deleted stream, as it does from 26.0.3 on. Those versions
+// treat such an append as a version check, in which a deleted stream counts as nonexistent.
 func (d *decision) acceptDeleted(expected int64) {
 	switch {
 	case d.verdict == streamDeleted && d.info.Deleted:
@@ -242,11 +260,12 @@ func (d *decision) acceptDeleted(expected int64) {
 			d.verdict, d.info.Last, d.info.softDeleted = appendAll, messages.DeletedNumber, false
 		}
 	case d.info.softDeleted && expected == ExpectNoStream:
-		d.verdict = appendAll
+		d.verdict = appendAll // the empty append still reopens the stream
 	}
 }
 
-// carryOut stages the events of a write, or says why it does not.
+// carryOut acts on the result of validating a write. It stages the events if the write was accepted, and sets the reply
+// in every case.
 func (w *writer) carryOut(r *Request, d *decision) (err error) {
 	switch d.verdict {
 	case streamDeleted:
@@ -263,7 +282,8 @@ func (w *writer) carryOut(r *Request, d *decision) (err error) {
 	return err
 }
 
-// appendEvents stages the events of a write, and then new metadata if the write undeletes the stream.
+// appendEvents stages the events of an accepted write. If the stream was soft-deleted, it also stages the metadata that
+// reopens it.
 func (w *writer) appendEvents(r *Request, d *decision) error {
 	m := &r.Write
 	now := w.batchTime
@@ -271,10 +291,12 @@ func (w *writer) appendEvents(r *Request, d *decision) error {
 	if err != nil {
 		return err
 	}
+
 	first, last := d.info.Last+1, d.info.Last+int64(len(m.Events))
 	var position int64
 	if len(m.Events) == 0 {
-		position, err = w.stagePlaceholder(store.Blank, recordSize(m.Stream, &messages.NewEvent{})) // a write without events takes a position too
+		// Even an empty write occupies a position in the log.
+		position, err = w.stagePlaceholder(store.Blank, recordSize(m.Stream, &messages.NewEvent{}))
 	}
 	for i := range m.Events {
 		if err == nil {
@@ -283,6 +305,7 @@ func (w *writer) appendEvents(r *Request, d *decision) error {
 		}
 	}
 	w.skipIDs = false
+
 	if err == nil && undeletion.stream != "" {
 		err = w.undelete(undeletion, now)
 	}
@@ -290,20 +313,21 @@ func (w *writer) appendEvents(r *Request, d *decision) error {
 	return err
 }
 
-// repeatedWrite returns the reply to an idempotent write. Older versions do not say where the events are. Newer ones
-// give the position at which the last one was written, unless it is hidden. In a transaction that is before the commit.
+// repeatedWrite builds the success reply for a retried write whose events are already in the log. From 20.6 on, the
+// reply includes the position of the last event, unless that event is deleted, truncated or expired.
 func (w *writer) repeatedWrite(rules *Rules, stream string, d *decision) (messages.AppendCompleted, error) {
 	position := int64(-1)
 	if rules.Generation < Generation20 || d.info.softDeleted || d.last < d.info.Min {
 		return completed(d.first, d.last, position), nil
 	}
+
 	oldest, err := w.staged().oldestReadable(&d.info)
-	if err != nil { // $maxAge is so large that no event can be read
+	if err != nil { // $maxAge is out of range, which makes every event unreadable
 		oldest = math.MaxInt64
 	}
 	err = w.store.Events(stream, d.last, d.last, store.Staged, func(r *store.Record) bool {
 		if r.Created >= oldest {
-			position = r.Prepare
+			position = r.Prepare // in a transaction, this precedes the commit position
 		}
 		return false
 	})

@@ -13,8 +13,8 @@ import (
 	"github.com/goeventstore/eventstore/server/internal/store"
 )
 
-// writer is the goroutine that writes the log. It takes all requests that wait, decides each in turn, commits them
-// together, and then notifies followers and replies. It never waits for a client.
+// writer is the single goroutine that writes to the log. It takes the queued requests, validates them in order and
+// commits them as one batch. It then runs the commit callbacks and sends the replies. It never waits for a client.
 type writer struct {
 	node  *Node
 	store store.Store
@@ -22,45 +22,45 @@ type writer struct {
 	now   func() time.Time
 	newID func() uuid.UUID
 
-	end       int64 // the position of the next record
+	end       int64 // log position for the next record
 	arena     arena
-	staging   [1]store.Record          // reused by stage
+	staging   [1]store.Record          // scratch buffer, so that staging a record does not allocate
 	streams   []string                 // the streams that have new events in the current batch
 	followers []func(streams []string) // functions registered with Node.OnCommit
 	timeouts  timeoutQueue
 
-	idsMark      uint32 // the state of ids before the current batch
-	skipIDs      bool   // the events that are staged are not among the first idsOfWrite of their write
+	idsMark      uint32 // where to rewind the event ID cache if the current batch fails
+	skipIDs      bool   // while set, the IDs of staged events are not cached
 	storeFailing bool   // the last batch could not be stored
-	fatal        error  // why nothing can be written any more, nil if it can
+	fatal        error  // set when a rollback fails; all later writes fail with this error
 
-	batchTime     time.Time // when the current batch began: the time stamp of its events
-	lastRequester Requester // got the last reply, and may hold replies back; nil after flush
+	batchTime     time.Time // timestamp for all events in the current batch
+	lastRequester Requester // the requester that may still have buffered replies, or nil
 
 	transactions transactions
 
 	replication *replication // nil without a cluster
 
-	ahead          store.AheadWriter // the store, if it can store an append in portions
-	large          *largeAppend      // the append that is being stored in portions, or nil
-	portion        chan struct{}     // wakes the writer for the next portion; it has room for one value
-	portionRecords []store.Record    // reused by storePortion
+	ahead          store.AheadWriter // nil unless large appends can be stored in chunks
+	large          *largeAppend      // the append that is being stored in chunks, or nil
+	portion        chan struct{}     // wakes the writer to store the next chunk; buffers one signal
+	portionRecords []store.Record    // scratch buffer for the records of one chunk
 
-	scavenge   *scavenge     // the run in progress, or nil
-	scavenging chan struct{} // wakes the writer for the next step of the scavenge; it has room for one value
+	scavenge   *scavenge     // the running scavenge, or nil
+	scavenging chan struct{} // wakes the writer for the next scavenge step; buffers one signal
 
-	// wake tells the writer that requests wait, or that it has to end. Senders do not block, and nobody closes it.
+	// wake signals that requests are queued or that the writer should stop. Sends never block, and it is never closed.
 	wake chan struct{}
-	// ended is closed when run returns. Then requests get no reply any more.
+	// ended is closed when the writer goroutine exits. No request is answered after that.
 	ended chan struct{}
-	pool  sync.Pool // of *request
+	pool  sync.Pool // recycles *Request values
 
 	mu      sync.Mutex
 	waiting []*Request
 	closed  bool
 }
 
-// maxBatch bounds the requests of one commit, so that the first of many does not wait for all of them.
+// maxBatch limits the number of requests in one commit, so that the first request in a long queue is answered promptly.
 const maxBatch = 1024
 
 // Request asks the writer to change the log. The writer owns everything that it refers to.
@@ -71,15 +71,15 @@ type Request struct {
 	Body  []byte          // the memory that Write refers to
 	Hard  bool            // for a delete: it is a hard delete
 	GRPC  bool            // it came over gRPC
-	links *LinkBatch      // set by the projections; the fields above are not used then
-	local bool            // a node that does not lead refuses the request and does not forward it
+	links *LinkBatch      // links written by a projection; if set, the fields above are unused
+	local bool            // a follower must reject the request instead of forwarding it
 
-	several *Several // for an append to several streams, in place of Write
-	atOnce  bool     // for a scavenge: the reply comes when it begins, in every dialect
+	several *Several // set instead of Write for a multi-stream append
+	atOnce  bool     // reply when the scavenge starts, whichever version is emulated
 	Outcome
 }
 
-// maxKept bounds the buffers that a released request keeps for its next use.
+// maxKept limits the size of the buffers that a pooled request keeps for reuse. Larger buffers are dropped.
 const maxKept = 64 << 10
 
 func newWriter(s *Node, newID func() uuid.UUID) *writer {
@@ -98,6 +98,7 @@ func newWriter(s *Node, newID func() uuid.UUID) *writer {
 		portion:      make(chan struct{}, 1),
 		ended:        make(chan struct{}),
 	}
+
 	w.pool.New = func() any { return new(Request) }
 	if s.member != nil {
 		w.replication = newReplication(s.member)
@@ -107,37 +108,38 @@ func newWriter(s *Node, newID func() uuid.UUID) *writer {
 	return w
 }
 
-// NewRequest returns an empty request. It ends with Submit or Release.
+// NewRequest returns an empty request from a pool. The caller must pass it to Submit or Release.
 func (n *Node) NewRequest() *Request { return n.writer.pool.Get().(*Request) }
 
-// Release takes back a request that was not submitted.
+// Release returns a request that was not submitted to the pool.
 func (n *Node) Release(r *Request) { n.writer.release(r) }
 
-// Submit sends requests to the writer. It does not limit how many wait; each session limits its own.
+// Submit queues requests for the writer. The queue is unbounded, so each session must limit its own requests.
 func (n *Node) Submit(requests ...*Request) {
 	n.writer.enqueue(requests...)
 	Signal(n.writer.wake)
 }
 
-// release clears a request for its next use.
+// release resets a request and returns it to the pool, keeping its buffers unless they are large.
 func (w *writer) release(r *Request) {
 	clear(r.Write.Events)
 	kept := Request{Body: r.Body[:0], Write: messages.Append{Events: r.Write.Events[:0]}}
 	if cap(kept.Body) > maxKept || cap(kept.Write.Events) > maxKept/64 {
 		kept = Request{}
 	}
+
 	*r = kept
 	w.pool.Put(r)
 }
 
-// enqueue adds requests to those that wait for the writer.
+// enqueue adds requests to the writer's queue without waking the writer.
 func (w *writer) enqueue(requests ...*Request) {
 	w.mu.Lock()
 	w.waiting = append(w.waiting, requests...)
 	w.mu.Unlock()
 }
 
-// close makes run return. Nobody sends requests any more.
+// close tells the writer goroutine to exit. No more requests may be submitted.
 func (w *writer) close() {
 	w.mu.Lock()
 	w.closed = true
@@ -148,12 +150,14 @@ func (w *writer) close() {
 func (w *writer) run() {
 	defer close(w.ended)
 	defer w.timeouts.timer.Stop()
+
 	var news <-chan struct{}
 	var overdue <-chan time.Time
 	if w.replication != nil {
 		defer w.replication.timer.Stop()
 		news, overdue = w.replication.member.changed, w.replication.timer.C
 	}
+
 	var taken []*Request
 	for {
 		select {
@@ -174,6 +178,7 @@ func (w *writer) run() {
 			w.storePortion()
 			continue
 		}
+
 		w.mu.Lock()
 		taken, w.waiting = w.waiting, taken[:0]
 		closed := w.closed
@@ -181,6 +186,7 @@ func (w *writer) run() {
 		if closed {
 			return
 		}
+
 		for rest := taken; len(rest) > 0; {
 			batch := w.untilLarge(rest[:min(len(rest), maxBatch)])
 			rest = rest[len(batch):]
@@ -196,21 +202,24 @@ func (w *writer) run() {
 	}
 }
 
-// commit decides a batch, stores it and replies.
+// commit validates a batch of requests, stores their events and replies. In a cluster, the replies wait for
+// replication.
 func (w *writer) commit(batch []*Request) {
 	if w.replication != nil {
 		w.propose(batch)
 		return
 	}
+
 	if err := w.stageAndCommit(batch); err != nil {
 		w.failBatch(batch, err)
 		return
 	}
+
 	w.notifyFollowers()
 	w.replyAll(batch)
 }
 
-// replyAll replies to the requests of a batch that is committed.
+// replyAll replies to the requests of a committed batch. If the batch requested a scavenge, it also launches the run.
 func (w *writer) replyAll(batch []*Request) {
 	for _, r := range batch {
 		switch {
@@ -218,7 +227,7 @@ func (w *writer) replyAll(batch []*Request) {
 			w.replyAtTimeout(r)
 		case w.scavenge != nil && w.scavenge.request == r:
 			w.runScavenge()
-			if r.Scavenged != nil { // the reply says only that the run began
+			if r.Scavenged != nil { // this client is answered when the scavenge starts, not when it finishes
 				w.scavenge.request = nil
 				w.reply(r)
 			}
@@ -229,7 +238,7 @@ func (w *writer) replyAll(batch []*Request) {
 	w.flush()
 }
 
-// stageAndCommit decides a batch and stores it.
+// stageAndCommit validates a batch of requests and commits their events to the local store.
 func (w *writer) stageAndCommit(batch []*Request) error {
 	if err := w.stageAll(batch); err != nil {
 		return err
@@ -237,16 +246,19 @@ func (w *writer) stageAndCommit(batch []*Request) error {
 	return w.store.Commit()
 }
 
-// stageAll decides a batch and stages its events.
+// stageAll starts a new batch, validates each request in order, and stages the events of the accepted requests.
 func (w *writer) stageAll(batch []*Request) error {
 	if w.beginBatch(); w.fatal != nil {
 		return w.fatal
 	}
-	for _, r := range batch { // decide looks for these ids
+
+	// Load the event IDs' cache entries into the CPU cache up front, which speeds up the duplicate checks below.
+	for _, r := range batch {
 		for i := range r.Write.Events {
 			w.ids.Prefetch(r.Write.Events[i].ID)
 		}
 	}
+
 	for _, r := range batch {
 		w.assignIDs(r)
 		if err := w.serve(r); err != nil {
@@ -256,26 +268,27 @@ func (w *writer) stageAll(batch []*Request) error {
 	return nil
 }
 
-// beginBatch prepares the writer for the next batch.
+// beginBatch resets the per-batch state, and records what a rollback needs to restore.
 func (w *writer) beginBatch() {
 	w.streams = w.streams[:0]
 	w.batchTime = w.now()
 	w.idsMark = w.ids.Mark()
 }
 
-// notifyFollowers calls the functions that were registered with Node.OnCommit.
+// notifyFollowers finishes a stored batch and tells the Node.OnCommit callbacks which streams have new events.
 func (w *writer) notifyFollowers() {
 	w.transactions.endBatch(true)
 	for _, f := range w.followers {
 		f(w.streams)
 	}
+
 	if w.storeFailing {
 		w.storeFailing = false
 		w.node.Log.LogAttrs(context.Background(), slog.LevelInfo, "the database accepts writes again")
 	}
 }
 
-// serve decides a request and stages its events. The reply is sent after the commit.
+// serve validates one request and stages its events. It only prepares the reply, which is sent after the commit.
 func (w *writer) serve(r *Request) error {
 	if r.links != nil {
 		return w.writeLinks(r.links)
@@ -283,6 +296,7 @@ func (w *writer) serve(r *Request) error {
 	if r.several != nil {
 		return w.appendSeveral(r)
 	}
+
 	switch r.Command {
 	case messages.WriteEvents:
 		return w.append(r)
@@ -299,7 +313,7 @@ func (w *writer) serve(r *Request) error {
 	}
 }
 
-// rules returns the rules for a request.
+// rules returns the version-specific behavior for a request, which differs between gRPC and the other protocols.
 func (w *writer) rules(r *Request) *Rules {
 	if r.GRPC {
 		return w.node.GRPCRules
@@ -307,19 +321,20 @@ func (w *writer) rules(r *Request) *Rules {
 	return w.node.Dialect
 }
 
-// staged returns a view that includes what is staged.
+// staged returns a view of the log that also includes the records that are not committed yet.
 func (w *writer) staged() View {
 	return w.node.viewAt(store.Staged, 0)
 }
 
-// stage stages an event and returns its position.
+// stage adds an event to the current uncommitted batch and returns its log position.
 func (w *writer) stage(stream string, number int64, e *messages.NewEvent, now time.Time) (int64, error) {
 	position := w.end
 	w.staging[0] = w.record(stream, number, e, now)
 	return position, w.stageRecords(recordSize(stream, e), w.staging[:])
 }
 
-// stageRecords stages records that take size bytes of the log together. Everything that is written goes through it.
+// stageRecords adds records to the current batch and advances the end of the log by size bytes. In a cluster, it also
+// collects them for replication.
 func (w *writer) stageRecords(size int64, records []store.Record) error {
 	w.end += size
 	if w.replication != nil {
@@ -328,11 +343,13 @@ func (w *writer) stageRecords(size int64, records []store.Record) error {
 	return w.put(records)
 }
 
-// put stages records that end at w.end.
+// put hands records to the store for the next commit, and records their event IDs and streams. The caller must already
+// have advanced w.end past them.
 func (w *writer) put(records []store.Record) error {
 	if err := w.store.Stage(w.end, records...); err != nil {
 		return err
 	}
+
 	for i := range records {
 		r := &records[i]
 		if r.Kind != store.Event {
@@ -348,22 +365,22 @@ func (w *writer) put(records []store.Record) error {
 	return nil
 }
 
-// stagePlaceholder stages a record that is not an event, and returns its position.
+// stagePlaceholder reserves size bytes of the log with a record that holds no event, and returns its position.
 func (w *writer) stagePlaceholder(kind store.Kind, size int64) (int64, error) {
 	position := w.end
 	w.staging[0] = store.Record{Kind: kind, Commit: position, Prepare: position}
 	return position, w.stageRecords(size, w.staging[:])
 }
 
-// record returns an event as it is stored at the end of the log.
+// record encodes a new event as a log record, positioned at the current end of the log.
 func (w *writer) record(stream string, number int64, e *messages.NewEvent, now time.Time) store.Record {
 	contentType := int32(0)
 	if e.ContentType == 1 {
 		contentType = 1
 	}
 	ticks := messages.Ticks(now)
-	// When it is read, the type of the metadata is that of the data, and missing metadata are empty, as on a real
-	// server.
+
+	// As in EventStoreDB, the metadata gets the content type of the data, and missing metadata reads back as empty.
 	event := messages.EventRecord{
 		Stream: stream, Number: number, ID: e.ID, Type: e.Type, ContentType: contentType, MetadataType: contentType,
 		Data: e.Data, Metadata: e.Metadata, Created: ticks, CreatedEpoch: now.UnixMilli(),
@@ -374,7 +391,8 @@ func (w *writer) record(stream string, number int64, e *messages.NewEvent, now t
 	}
 }
 
-// recordSize returns by how much an event moves the end of the log on a real server. It was measured there.
+// recordSize returns how many bytes an event occupies in EventStoreDB's log, so that our positions advance in the same
+// way. The formula was measured on a real server.
 func recordSize(stream string, e *messages.NewEvent) int64 {
 	const fixed = 88
 	return int64(fixed + prefixedSize(len(stream)) + prefixedSize(len(e.Type)) + len(e.Data) + len(e.Metadata))
@@ -383,14 +401,14 @@ func recordSize(stream string, e *messages.NewEvent) int64 {
 // commitSize is the size of the record that commits a transaction.
 const commitSize = 66
 
-// prepareEnd returns where an event ends, at the place where it was written.
+// prepareEnd returns the log position just past an event's own record. In a transaction, that is before the commit.
 func prepareEnd(r *store.Record) (int64, error) {
 	var e messages.EventRecord
 	err := e.Decode(r.Encoded, nil)
 	return r.Prepare + recordSize(r.Stream, &messages.NewEvent{Type: e.Type, Data: e.Data, Metadata: e.Metadata}), err
 }
 
-// prefixedSize returns the size of a string of n bytes and its length, which takes a byte for each 7 bits.
+// prefixedSize returns the encoded size of an n-byte string, including its varint length prefix.
 func prefixedSize(n int) int {
 	size := n + 1
 	for ; n >= 0x80; n >>= 7 {
@@ -399,7 +417,7 @@ func prefixedSize(n int) int {
 	return size
 }
 
-// arena allocates memory for encoded events in large blocks.
+// arena carves the buffers for encoded events out of large blocks, to avoid one allocation per event.
 type arena struct{ free []byte }
 
 const (
@@ -414,6 +432,7 @@ func (a *arena) encode(e *messages.EventRecord) []byte {
 		b := e.AppendTo(make([]byte, 0, size))
 		return b[:len(b):len(b)]
 	}
+
 	if size > len(a.free) {
 		a.free = make([]byte, arenaBlock)
 	}
