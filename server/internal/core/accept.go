@@ -12,7 +12,7 @@ import (
 // or memory, or a client that has already disconnected. It fails only if l is closed or the server is stopping.
 func (n *Node) Accept(l net.Listener) (net.Conn, error) {
 	const first, longest = 5 * time.Millisecond, time.Second
-	for pause := first; ; pause = min(2*pause, longest) {
+	for backoff := first; ; backoff = min(2*backoff, longest) {
 		conn, err := l.Accept()
 		if err == nil || errors.Is(err, net.ErrClosed) {
 			return conn, err
@@ -26,7 +26,7 @@ func (n *Node) Accept(l net.Listener) (net.Conn, error) {
 
 		n.Log.LogAttrs(context.Background(), slog.LevelWarn, "accept failed", slog.Any("err", err))
 		select {
-		case <-time.After(pause):
+		case <-time.After(backoff):
 		case <-n.Stop:
 			return nil, err
 		}

@@ -9,16 +9,16 @@ import (
 // A client may retry a write whose events are staged but not yet committed. EventStoreDB lets such a retry time out
 // instead of answering it, so we do too.
 const (
-	commitTimeout = 2 * time.Second
-	timeoutGrid   = time.Second // timeouts fire only at multiples of this interval after startup
+	commitTimeout        = 2 * time.Second
+	timeoutCheckInterval = time.Second // timeouts fire only at multiples of this interval after startup
 )
 
 // timeoutQueue holds requests whose reply is delayed until they time out. It needs no size limit, because each session
 // limits its own outstanding requests. Only the writer goroutine may use it.
 type timeoutQueue struct {
-	began    time.Time
-	timer    *time.Timer
-	requests []timedRequest // sorted by deadline
+	startedAt time.Time
+	timer     *time.Timer
+	requests  []timedRequest // sorted by deadline
 }
 
 type timedRequest struct {
@@ -27,7 +27,7 @@ type timedRequest struct {
 }
 
 func newTimeoutQueue() timeoutQueue {
-	l := timeoutQueue{began: time.Now(), timer: time.NewTimer(commitTimeout)}
+	l := timeoutQueue{startedAt: time.Now(), timer: time.NewTimer(commitTimeout)}
 	l.timer.Stop()
 	return l
 }
@@ -47,8 +47,8 @@ func (w *writer) replyAtTimeout(r *Request) {
 
 // deadline returns when a timeout that starts now will fire. It rounds up to the next periodic timeout check.
 func (l *timeoutQueue) deadline(after time.Duration) time.Time {
-	age := time.Since(l.began) + after + timeoutGrid - 1
-	return l.began.Add(age - age%timeoutGrid)
+	age := time.Since(l.startedAt) + after + timeoutCheckInterval - 1
+	return l.startedAt.Add(age - age%timeoutCheckInterval)
 }
 
 // replyToTimedOut replies to the requests whose deadline has passed.

@@ -20,13 +20,13 @@ func (w *writer) delete(r *Request) error {
 	}
 
 	if neverWritten := d.info.Last < 0 && d.info.head.Meta < 0; neverWritten && !r.Hard && w.rules(r).Generation >= Generation2110 {
-		d.verdict = wrongVersion
+		d.result = wrongVersion
 	}
-	switch d.verdict {
+	switch d.result {
 	case streamDeleted:
 		r.Answer = RefusedWrite(messages.StreamDeleted, -1)
 		return nil
-	case appendAll:
+	case accepted:
 	default:
 		r.Answer = RefusedWrite(messages.WrongExpectedVersion, d.info.Last)
 		return nil

@@ -15,9 +15,9 @@ import (
 const (
 	// maxPattern limits the length of a filter's regular expression, which takes far more memory once compiled.
 	maxPattern = 4 << 10
-	// turnSteps is how many regex matching steps a read may run before it lets other requests proceed. This many steps
+	// stepBudget is how many regex matching steps a read may run before it lets other requests proceed. This many steps
 	// take a few milliseconds.
-	turnSteps = 500_000
+	stepBudget = 500_000
 )
 
 // Filter selects events by stream or type. For a link, the stream and type of the link itself count. Only one goroutine
@@ -104,7 +104,7 @@ func (f *Filter) BeginTurn() {
 }
 
 // TurnIsOver reports whether the matches since BeginTurn have used up the CPU budget, so that the caller should yield.
-func (f *Filter) TurnIsOver() bool { return f != nil && f.steps >= turnSteps }
+func (f *Filter) TurnIsOver() bool { return f != nil && f.steps >= stepBudget }
 
 // Window is a filter with a scan limit. A page ends after Left events have been examined, whether or not they matched.
 type Window struct {

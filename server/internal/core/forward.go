@@ -15,13 +15,13 @@ const forwardTimeout = 4300 * time.Millisecond
 // forwarded is a request that was sent to the leader and has no reply yet.
 type forwarded struct {
 	Origin
-	count uint64
-	due   time.Time
+	seq uint64
+	due time.Time
 }
 
 // leaderReply is the leader's answer to a request that a follower forwarded.
 type leaderReply struct {
-	count uint64
+	seq uint64
 	Outcome
 }
 
@@ -31,7 +31,7 @@ func (w *writer) redirect(request *Request) {
 	r := w.replication
 	switch {
 	case request.isScavenge():
-		w.refuseScavenge(request)
+		w.rejectScavenge(request)
 	case r.leader >= 0 && r.leader != r.member.id && !request.local && !w.node.shuttingDown.Load():
 		w.forward(request)
 		return
@@ -46,13 +46,13 @@ func (w *writer) redirect(request *Request) {
 // back to this node, which relays it to the client.
 func (w *writer) forward(request *Request) {
 	r := w.replication
-	r.count++
-	from, to, count, cluster := r.member, r.leader, r.count, r.member.cluster
-	r.forwarded = append(r.forwarded, forwarded{request.Origin, count, w.timeouts.deadline(forwardTimeout)})
+	r.lastSeq++
+	from, to, seq, cluster := r.member, r.leader, r.lastSeq, r.member.cluster
+	r.forwarded = append(r.forwarded, forwarded{request.Origin, seq, w.timeouts.deadline(forwardTimeout)})
 
 	request.local, request.Size = true, 0
 	request.Requester = &callback{func(answered *Outcome) {
-		reply := leaderReply{count, *answered}
+		reply := leaderReply{seq, *answered}
 		r.world.Send(to, from.id, func() {
 			from.replies = append(from.replies, reply)
 			cluster.Notify(from.id)
@@ -74,7 +74,7 @@ func (w *writer) receiveReplies() {
 	r.member.replies = nil
 
 	for i := range replies {
-		at, found := slices.BinarySearchFunc(r.forwarded, replies[i].count, func(f forwarded, count uint64) int { return cmp.Compare(f.count, count) })
+		at, found := slices.BinarySearchFunc(r.forwarded, replies[i].seq, func(f forwarded, seq uint64) int { return cmp.Compare(f.seq, seq) })
 		if !found {
 			continue // the request has already timed out
 		}

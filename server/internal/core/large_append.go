@@ -12,26 +12,26 @@ import (
 //
 // Requests for the same stream are postponed until then, and so is any other large append.
 type largeAppend struct {
-	request  *Request
-	first    int64 // event number of the append's first event
-	written  int   // how many events have been stored so far
-	position int64 // log position of the last event stored so far
-	end      int64 // log position for the next event
-	held     []*Request
-	streams  map[string]bool // requests for these streams are postponed
+	request   *Request
+	first     int64 // event number of the append's first event
+	written   int   // how many events have been stored so far
+	position  int64 // log position of the last event stored so far
+	end       int64 // log position for the next event
+	postponed []*Request
+	streams   map[string]bool // requests for these streams are postponed
 }
 
 // A large append is stored in chunks. A chunk ends as soon as it reaches either of these limits.
 const (
-	portionEvents = 4096
-	portionBytes  = 2 << 20
+	chunkEvents = 4096
+	chunkBytes  = 2 << 20
 )
 
 // isLarge reports whether r is an append that should be stored in chunks. Appends to system streams never qualify,
 // because a projection could write a link to the same stream between two chunks.
 func (w *writer) isLarge(r *Request) bool {
 	n := len(r.Write.Events)
-	return w.ahead != nil && (n > portionEvents || n > 1 && len(r.Body) > portionBytes) &&
+	return w.ahead != nil && (n > chunkEvents || n > 1 && len(r.Body) > chunkBytes) &&
 		r.Command == messages.WriteEvents && !strings.HasPrefix(r.Write.Stream, "$")
 }
 
@@ -45,9 +45,9 @@ func (w *writer) untilLarge(requests []*Request) []*Request {
 	return requests
 }
 
-// hold postpones the requests in batch that conflict with the large append in progress. It returns the requests that
-// can run now, reusing the memory of batch.
-func (w *writer) hold(batch []*Request) []*Request {
+// postponeConflicting postpones the requests in batch that conflict with the large append in progress. It returns the
+// requests that can run now, reusing the memory of batch.
+func (w *writer) postponeConflicting(batch []*Request) []*Request {
 	if w.large == nil {
 		return batch
 	}
@@ -55,7 +55,7 @@ func (w *writer) hold(batch []*Request) []*Request {
 	others := batch[:0]
 	for _, r := range batch {
 		if w.large.streams[w.streamOf(r)] || r.several.concerns(w.large.streams) {
-			w.large.held = append(w.large.held, r)
+			w.large.postponed = append(w.large.postponed, r)
 		} else {
 			others = append(others, r)
 		}
@@ -78,7 +78,7 @@ func (w *writer) streamOf(r *Request) string {
 // postponed if another is in progress.
 func (w *writer) beginLarge(r *Request) {
 	if w.large != nil {
-		w.large.held = append(w.large.held, r)
+		w.large.postponed = append(w.large.postponed, r)
 		w.large.streams[r.Write.Stream] = true
 		return
 	}
@@ -92,8 +92,8 @@ func (w *writer) beginLarge(r *Request) {
 		// metadata must be stored atomically with the events.
 		w.commit([]*Request{r})
 		return
-	case d.verdict != appendAll:
-		if err := w.carryOut(r, &d); err != nil {
+	case d.result != accepted:
+		if err := w.applyDecision(r, &d); err != nil {
 			w.failBatch([]*Request{r}, err)
 			return
 		}
@@ -102,43 +102,43 @@ func (w *writer) beginLarge(r *Request) {
 	}
 
 	w.large = &largeAppend{request: r, first: d.info.Last + 1, end: w.ahead.AheadFrom(), streams: map[string]bool{r.Write.Stream: true}}
-	Signal(w.portion)
+	Signal(w.nextChunk)
 }
 
-// storePortion stores the next chunk of the large append in progress, and completes the append after the last chunk.
-func (w *writer) storePortion() {
+// storeChunk stores the next chunk of the large append in progress, and completes the append after the last chunk.
+func (w *writer) storeChunk() {
 	l := w.large
 	events, stream := l.request.Write.Events, l.request.Write.Stream
 	w.beginBatch()
 
 	size := 0
-	for l.written < len(events) && len(w.portionRecords) < portionEvents && size < portionBytes {
+	for l.written < len(events) && len(w.chunkRecords) < chunkEvents && size < chunkBytes {
 		e := &events[l.written]
 		r := w.record(stream, l.first+int64(l.written), e, w.batchTime)
 		r.Commit, r.Prepare, l.position = l.end, l.end, l.end
-		w.portionRecords = append(w.portionRecords, r)
+		w.chunkRecords = append(w.chunkRecords, r)
 		l.end += recordSize(stream, e)
 		l.written++
 		size += len(r.Encoded)
 	}
 
-	err := w.ahead.WriteAhead(w.portionRecords)
-	clear(w.portionRecords)
-	w.portionRecords = w.portionRecords[:0]
+	err := w.ahead.WriteAhead(w.chunkRecords)
+	clear(w.chunkRecords)
+	w.chunkRecords = w.chunkRecords[:0]
 
 	switch {
 	case err != nil:
-		w.endLarge(err)
+		w.finishLarge(err)
 	case l.written < len(events):
-		Signal(w.portion)
+		Signal(w.nextChunk)
 	default:
-		w.endLarge(w.ahead.FinishAhead(l.end))
+		w.finishLarge(w.ahead.FinishAhead(l.end))
 	}
 }
 
-// endLarge replies to the large append in progress, and requeues the requests that were postponed behind it. A non-nil
-// err means that the append could not be stored, and its chunks are discarded.
-func (w *writer) endLarge(err error) {
+// finishLarge replies to the large append in progress, and requeues the requests that were postponed behind it. A
+// non-nil err means that the append could not be stored, and its chunks are discarded.
+func (w *writer) finishLarge(err error) {
 	l, r := w.large, w.large.request
 	w.large = nil
 
@@ -147,19 +147,19 @@ func (w *writer) endLarge(err error) {
 		w.failBatch([]*Request{r}, err)
 	} else {
 		w.end = l.end
-		for i := range r.Write.Events[:min(idsOfWrite, len(r.Write.Events))] {
+		for i := range r.Write.Events[:min(maxCachedIDs, len(r.Write.Events))] {
 			w.ids.Add(r.Write.Events[i].ID, store.Place{Stream: r.Write.Stream, Number: l.first + int64(i)})
 		}
 
 		w.streams = append(w.streams, r.Write.Stream)
-		w.notifyFollowers()
+		w.notifyCommit()
 		r.Answer = completed(l.first, l.first+int64(len(r.Write.Events))-1, l.position)
 		w.reply(r)
 		w.flush()
 	}
 
 	w.mu.Lock()
-	w.waiting = append(l.held, w.waiting...)
+	w.waiting = append(l.postponed, w.waiting...)
 	w.mu.Unlock()
 	Signal(w.wake)
 }

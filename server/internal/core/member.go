@@ -32,20 +32,20 @@ type Member struct {
 	published atomic.Int64  // how many replicated log entries are readable on this node
 
 	// The fields below are guarded by the cluster's lock.
-	ended   bool
+	stopped bool
 	replies []leaderReply // the leader's answers to forwarded requests, waiting to be relayed
 }
 
-// NewMember returns the Member for a starting node. taken is how many replicated log entries its store already holds.
-func NewMember(c Cluster, id int, log *store.Memory, taken int, g *gate.Gate) *Member {
-	return &Member{cluster: c, id: id, store: log, stagedAtStart: taken, gate: g, changed: make(chan struct{}, 1)}
+// NewMember returns the Member for a starting node. stored is how many replicated log entries its store already has.
+func NewMember(c Cluster, id int, log *store.Memory, stored int, g *gate.Gate) *Member {
+	return &Member{cluster: c, id: id, store: log, stagedAtStart: stored, gate: g, changed: make(chan struct{}, 1)}
 }
 
 // Wake tells the writer that the state of the cluster has changed.
 func (m *Member) Wake() { Signal(m.changed) }
 
 // End marks the node as stopped. The caller must hold the cluster's lock.
-func (m *Member) End() { m.ended = true }
+func (m *Member) End() { m.stopped = true }
 
 // Published reports whether at least this many replicated log entries are readable on this node.
 func (m *Member) Published(entries int) bool { return m.published.Load() >= int64(entries) }

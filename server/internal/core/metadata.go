@@ -64,9 +64,9 @@ func (c *metadataCache) get(stream string, number int64) *Metadata {
 	return nil
 }
 
-// forget empties the cache. The writer calls it after a rollback, because the cache may hold metadata that was staged
+// reset empties the cache. The writer calls it after a rollback, because the cache may hold metadata that was staged
 // but never committed.
-func (c *metadataCache) forget() {
+func (c *metadataCache) reset() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.parsed = nil

@@ -101,7 +101,9 @@ func (n *Node) Close() error {
 // OnCommit registers a function that the writer calls after each commit, before it sends the replies. It gets the
 // streams that have new events. The function must not block or keep the slice. Functions are called in the order of
 // their registration, and all have to be registered before Run.
-func (n *Node) OnCommit(f func(streams []string)) { n.writer.followers = append(n.writer.followers, f) }
+func (n *Node) OnCommit(f func(streams []string)) {
+	n.writer.commitCallbacks = append(n.writer.commitCallbacks, f)
+}
 
 // InCluster reports whether this is a node of a cluster.
 func (n *Node) InCluster() bool { return n.member != nil }

@@ -14,11 +14,11 @@ import (
 const firstPosition = quorum.EpochSize
 
 // OpenStore opens the database in a directory, or returns a new in-memory log if the directory is "".
-func OpenStore(folder string) (store.Store, error) {
-	if folder == "" {
+func OpenStore(dir string) (store.Store, error) {
+	if dir == "" {
 		return store.NewMemory(firstPosition), nil
 	}
-	return store.OpenDisk(folder, firstPosition)
+	return store.OpenDisk(dir, firstPosition)
 }
 
 // recover prepares the node's log for use at startup. A new log gets its initial events, and an existing log gets an

@@ -71,13 +71,13 @@ type allReader struct {
 	b    []byte
 	take func(r *store.Record, event, link []byte) (more bool)
 
-	left    int32          // how many more events fit on the page
-	window  *Window        // nil without a filter
-	full    bool           // a limit ended the page, so more events may follow
-	resolve bool           // whether to resolve links
-	last    store.Position // position of the last event added or skipped
-	any     bool           // whether any event has been added or skipped
-	err     error
+	left     int32          // how many more events fit on the page
+	window   *Window        // nil without a filter
+	full     bool           // a limit ended the page, so more events may follow
+	resolve  bool           // whether to resolve links
+	last     store.Position // position of the last event added or skipped
+	advanced bool           // whether any event has been added or skipped
+	err      error
 }
 
 // start initializes the page from the request. The position -1/-1 stands for the end of the log, and is replaced in m.
@@ -148,7 +148,7 @@ func (r *allReader) source() store.Store {
 }
 
 // forward fills the page with the events at and after from. The commit position must be a record boundary, except that
-// any position past the last commit gives an empty page.
+// advanced position past the last commit gives an empty page.
 func (r *allReader) forward(from store.Position) error {
 	if from.Commit > r.At {
 		return nil
@@ -160,17 +160,17 @@ func (r *allReader) forward(from store.Position) error {
 		return ReadError(fmt.Sprintf(textNoRecordBegins, from.Commit))
 	}
 
-	if err := cmp.Or(r.source().Log(from, r.At, r.add), r.err); err != nil || !r.any {
+	if err := cmp.Or(r.source().Log(from, r.At, r.add), r.err); err != nil || !r.advanced {
 		return err
 	}
 
-	behind, err := r.endOfLast()
-	r.page.NextCommit, r.page.NextPrepare = behind, 0
+	lastEnd, err := r.endOfLast()
+	r.page.NextCommit, r.page.NextPrepare = lastEnd, 0
 	switch {
 	case r.last.Commit != r.last.Prepare: // the last event is part of a transaction
-		r.page.NextCommit, r.page.NextPrepare = r.last.Commit, behind
+		r.page.NextCommit, r.page.NextPrepare = r.last.Commit, lastEnd
 	case r.dialect.Generation <= Generation393:
-		r.page.NextPrepare = behind
+		r.page.NextPrepare = lastEnd
 	}
 	return err
 }
@@ -178,7 +178,7 @@ func (r *allReader) forward(from store.Position) error {
 // endOfLast returns the log position just past the page's last event, measured from where the event was first written.
 // The next record may start later than that, because a scavenge can leave gaps.
 func (r *allReader) endOfLast() (int64, error) {
-	next, nextErr := r.begin(r.last.Prepare + 1)
+	next, nextErr := r.nextRecordStart(r.last.Prepare + 1)
 	e, err := r.lastBefore(r.last.Next())
 	if e == nil || e.Position() != r.last { // a concurrent scavenge has removed the event
 		return next, cmp.Or(nextErr, err)
@@ -196,7 +196,7 @@ func (r *allReader) backward(end store.Position) error {
 		return nil
 	}
 
-	ends, err := r.isPlace(end.Commit)
+	ends, err := r.isRecordBoundary(end.Commit)
 	switch {
 	case err != nil:
 		return err
@@ -208,7 +208,7 @@ func (r *allReader) backward(end store.Position) error {
 	if err != nil {
 		return err
 	}
-	if err := cmp.Or(r.source().LogBackward(before, r.At, r.add), r.err); err != nil || !r.any {
+	if err := cmp.Or(r.source().LogBackward(before, r.At, r.add), r.err); err != nil || !r.advanced {
 		return err
 	}
 
@@ -250,23 +250,23 @@ func (r *allReader) add(e *store.Record) bool {
 
 	if w := r.window; w != nil {
 		w.Left--
-		picked := !r.dialect.HiddenFromAll(e.Stream)
-		if picked {
-			if picked, r.err = w.Picks(e); r.err != nil {
+		matched := !r.dialect.HiddenFromAll(e.Stream)
+		if matched {
+			if matched, r.err = w.Picks(e); r.err != nil {
 				return false
 			}
 		}
 		if w.TurnIsOver() { // end the page early, because filtering blocks the connection's other requests
 			w.Left = 0
 		}
-		if !picked {
-			r.last, r.any = e.Position(), true
+		if !matched {
+			r.last, r.advanced = e.Position(), true
 			r.full = w.Left <= 0
 			return !r.full
 		}
 	} else if r.dialect.hiddenFromPlainRead(e.Stream) {
 		// Hidden events do not count toward the page size. Otherwise, a page in the middle of the log could be empty.
-		r.last, r.any = e.Position(), true
+		r.last, r.advanced = e.Position(), true
 		return true
 	}
 
@@ -287,7 +287,7 @@ func (r *allReader) add(e *store.Record) bool {
 		more = len(r.b) <= messages.MaxFrame
 	}
 
-	r.last, r.any = e.Position(), true
+	r.last, r.advanced = e.Position(), true
 	r.left--
 	r.full = r.left <= 0 || !more || r.window != nil && r.window.Left <= 0
 	return !r.full
@@ -296,15 +296,15 @@ func (r *allReader) add(e *store.Record) bool {
 // CanReadFrom reports whether a forward read may start at a commit position. Position 0 is always allowed, because
 // EventStoreDB has a record there that clients never see.
 func (v View) CanReadFrom(commit int64) (bool, error) {
-	begins, err := v.isPlace(commit)
+	begins, err := v.isRecordBoundary(commit)
 	return begins || commit == 0, err
 }
 
-// isPlace reports whether a read may start at position, which requires that a record starts there or an event ends
-// there. Both cases are needed, because a large append leaves a gap in the log before its first event.
-func (v View) isPlace(position int64) (bool, error) {
+// isRecordBoundary reports whether a read may start at position, which requires that a record starts there or an event
+// ends there. Both cases are needed, because a large append leaves a gap in the log before its first event.
+func (v View) isRecordBoundary(position int64) (bool, error) {
 	// A scavenge may have removed the record, so like EventStoreDB we accept any position in the scavenged range.
-	begin, err := v.begin(position)
+	begin, err := v.nextRecordStart(position)
 	if err != nil || begin == position || position <= v.Store.ScavengedTo() {
 		return true, err
 	}
@@ -331,8 +331,9 @@ func (v View) eventEndingAt(position int64) (*store.Record, error) {
 	return last, nil
 }
 
-// begin returns the position of the first record at or after position, or the end of the log if there is none.
-func (v View) begin(position int64) (int64, error) {
+// nextRecordStart returns the position of the first record at or after position, or the end of the log if there is
+// none.
+func (v View) nextRecordStart(position int64) (int64, error) {
 	begin := v.End
 	err := v.Store.Log(store.Position{Commit: position}, v.End-1, func(e *store.Record) bool {
 		begin = e.Commit

@@ -194,16 +194,16 @@ func (e *pageReader) forward(m *messages.StreamRead, info *StreamInfo) (messages
 	// From 20.6 on, if every event on the page has expired, the next page starts at the first unexpired event.
 	if e.last < 0 && info.maxAge > 0 && e.dialect.Generation >= Generation20 {
 		var err error
-		p.Next, err = e.firstYoung(m.Stream, info, max(m.From, info.Min))
+		p.Next, err = e.firstUnexpired(m.Stream, info, max(m.From, info.Min))
 		p.EndOfStream = p.Next > info.Last
 		return p, err
 	}
 	return p, nil
 }
 
-// firstYoung returns the number of the first event at or after from that has not expired under $maxAge. If there is
+// firstUnexpired returns the number of the first event at or after from that has not expired under $maxAge. If there is
 // none, it returns the number that the stream's next event will get.
-func (e *pageReader) firstYoung(stream string, info *StreamInfo, from int64) (int64, error) {
+func (e *pageReader) firstUnexpired(stream string, info *StreamInfo, from int64) (int64, error) {
 	next := info.Last + 1
 	oldest, err := e.oldestReadable(info)
 	if err != nil || from > info.Last {

@@ -69,7 +69,7 @@ func (r *Reader) ReadEvent(m *messages.EventRead) (result messages.ReadEventResu
 	case err != nil:
 		return messages.ReadEventError, Resolved{}, r.errorText(err)
 	case result == messages.ReadEventAccessDenied:
-		return result, Resolved{}, r.dialect.refusedRead()
+		return result, Resolved{}, r.dialect.deniedReadText()
 	}
 	return result, found, ""
 }

@@ -21,9 +21,9 @@ import (
 // A follower's writer applies what the cluster has committed, and forwards requests to the leader. In either role, the
 // writer holds the cluster's lock while it works, so that the replicated log cannot change under it.
 type replication struct {
-	member *Member
-	world  *quorum.World // the cluster's state; valid only while the writer holds the cluster's lock
-	count  uint64        // numbers the forwarded requests, so that replies can be matched to them
+	member  *Member
+	world   *quorum.World // the cluster's state; valid only while the writer holds the cluster's lock
+	lastSeq uint64        // numbers the forwarded requests, so that replies can be matched to them
 	// timer fires when the next proposal or forwarded request times out.
 	timer *time.Timer
 
@@ -68,12 +68,12 @@ func (w *writer) lockCluster() bool {
 	r := w.replication
 	r.member.gate.Wait(w.node.Stop)
 	world := r.member.cluster.Lock()
-	for world.Paused(r.member.id) && !r.member.ended {
+	for world.Paused(r.member.id) && !r.member.stopped {
 		r.member.cluster.Unlock()
 		r.member.gate.Wait(w.node.Stop)
 		world = r.member.cluster.Lock()
 	}
-	if r.member.ended || !world.Up(r.member.id) {
+	if r.member.stopped || !world.Up(r.member.id) {
 		return false
 	}
 
@@ -159,7 +159,7 @@ func (w *writer) publish(entries int) {
 		r.member.store.CommitTo(p.tip)
 		r.published = p.entries
 		w.streams = append(w.streams[:0], p.streams...)
-		w.notifyFollowers()
+		w.notifyCommit()
 
 		for _, request := range p.requests {
 			w.reply(request)
@@ -248,7 +248,7 @@ func (w *writer) propose(batch []*Request) {
 		case request.links != nil && request.links.Term != r.term:
 			request.NotReady = true
 		case request.isScavenge():
-			w.refuseScavenge(request)
+			w.rejectScavenge(request)
 		default:
 			return false
 		}
@@ -270,13 +270,13 @@ const textNoScavenge = "An embedded cluster does not support scavenging."
 
 func (r *Request) isScavenge() bool { return r.links == nil && r.Command == messages.ScavengeDatabase }
 
-// refuseScavenge fills in the error reply for a scavenge request, because a cluster does not support scavenging.
-func (w *writer) refuseScavenge(r *Request) {
-	atOnce := w.node.Dialect.Generation >= Generation50
+// rejectScavenge fills in the error reply for a scavenge request, because a cluster does not support scavenging.
+func (w *writer) rejectScavenge(r *Request) {
+	replyAtStart := w.node.Dialect.Generation >= Generation50
 	switch {
 	case r.User.IsOperator():
 		r.Refusal = textNoScavenge
-	case atOnce:
+	case replyAtStart:
 		r.Scavenged = &pb.ScavengeDatabaseResponse{Result: pb.ScavengeDatabaseResponse_Unauthorized.Enum()}
 	default:
 		r.Scavenged = scavengeCompleted(pb.ScavengeDatabaseCompleted_Failed, textAccessDenied)

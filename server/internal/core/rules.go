@@ -132,8 +132,8 @@ func (d *Rules) JSON(r *dotnet.JSONReader) *dotnet.JSONReader {
 	return r
 }
 
-// refusedRead returns the error message for a read that is denied access. Versions before 20.6 send no message.
-func (d *Rules) refusedRead() string {
+// deniedReadText returns the error message for a read that is denied access. Versions before 20.6 send no message.
+func (d *Rules) deniedReadText() string {
 	if d.Generation >= Generation20 {
 		return textDenied
 	}

@@ -31,12 +31,12 @@ const (
 // records, and the writer then removes them in small steps. Finally the writer compacts the store, which blocks other
 // requests.
 type scavenge struct {
-	request *Request
-	id      uuid.UUID
-	stream  string
-	began   time.Time
-	v       View // snapshot of the log, with the clock frozen at the start of the run
-	stop    <-chan struct{}
+	request   *Request
+	id        uuid.UUID
+	stream    string
+	startedAt time.Time
+	v         View // snapshot of the log, with the clock frozen at the start of the run
+	stop      <-chan struct{}
 
 	// The background goroutine sets these fields before it hands the run back to the writer.
 	found store.Scavenged
@@ -54,23 +54,23 @@ func (n *Node) StartScavenge(by *access.User) {
 // startScavenge handles a scavenge request by registering a new run and staging its start event. From 5.0 on, the
 // client gets its reply when the run starts. Older versions reply when it finishes.
 func (w *writer) startScavenge(r *Request) error {
-	atOnce := r.atOnce || w.node.Dialect.Generation >= Generation50
+	replyAtStart := r.replyAtStart || w.node.Dialect.Generation >= Generation50
 
 	// Like EventStoreDB, report a running scavenge before checking the user's permissions.
 	if w.scavenge != nil {
 		r.Scavenged = scavengeCompleted(pb.ScavengeDatabaseCompleted_InProgress, textScavengeInProgress)
-		if atOnce {
-			r.Scavenged = scavengeBegun(pb.ScavengeDatabaseResponse_InProgress, w.scavenge.id)
+		if replyAtStart {
+			r.Scavenged = scavengeResponse(pb.ScavengeDatabaseResponse_InProgress, w.scavenge.id)
 		}
 		return nil
 	}
 
-	s := &scavenge{request: r, id: w.newID(), began: time.Now(), stop: w.node.Stop}
+	s := &scavenge{request: r, id: w.newID(), startedAt: time.Now(), stop: w.node.Stop}
 	s.stream = scavengesStream + "-" + s.id.String()
 	if !r.User.IsOperator() {
 		text := textAccessDenied
 		r.Scavenged = scavengeCompleted(pb.ScavengeDatabaseCompleted_Failed, text)
-		if atOnce {
+		if replyAtStart {
 			r.Scavenged = &pb.ScavengeDatabaseResponse{Result: pb.ScavengeDatabaseResponse_Unauthorized.Enum()}
 		}
 		return w.writeCompleted(s, scavengeResultFailed, &text)
@@ -78,8 +78,8 @@ func (w *writer) startScavenge(r *Request) error {
 
 	w.scavenge = s
 	w.node.scavenging.Store(&s.id)
-	if atOnce {
-		r.Scavenged = scavengeBegun(pb.ScavengeDatabaseResponse_Started, s.id)
+	if replyAtStart {
+		r.Scavenged = scavengeResponse(pb.ScavengeDatabaseResponse_Started, s.id)
 	}
 
 	metadata := scavengesMetadata
@@ -94,7 +94,7 @@ func (w *writer) startScavenge(r *Request) error {
 	if w.node.Dialect.Generation == Generation2110 {
 		started.scavengeOptions = &scavengeOptions{MergeChunks: true, Threads: 1}
 	}
-	_, _, err := w.write(s.stream, typeScavengeStarted, 1, encodeTrace(&started))
+	_, _, err := w.write(s.stream, typeScavengeStarted, 1, encodeScavengeEvent(&started))
 	return err
 }
 
@@ -140,11 +140,11 @@ func (s *scavenge) canRemove(r *store.Record) (bool, error) {
 	default:
 	}
 
-	gone, err := s.isObsolete(r)
-	if gone {
+	obsolete, err := s.isObsolete(r)
+	if obsolete {
 		s.saved += int64(len(r.Encoded))
 	}
-	return gone, err
+	return obsolete, err
 }
 
 // isObsolete reports whether a record is no longer needed, by EventStoreDB's rules. Tombstones are always kept, and so
@@ -208,14 +208,14 @@ func (w *writer) stepScavenge() {
 	if err != nil { // the removal stands even if its completion event cannot be stored
 		w.rollback(err)
 	} else {
-		w.notifyFollowers()
+		w.notifyCommit()
 	}
 
 	if s.request == nil {
 		return // the client was answered when the run started
 	}
 	m := &pb.ScavengeDatabaseCompleted{Result: &result, Error: text, TotalSpaceSaved: &s.saved}
-	took := int32(min(time.Since(s.began).Milliseconds(), 1<<31-1))
+	took := int32(min(time.Since(s.startedAt).Milliseconds(), 1<<31-1))
 	m.TotalTimeMs = &took
 	s.request.Scavenged = m
 	w.reply(s.request)
@@ -230,7 +230,7 @@ func (w *writer) writeCompleted(s *scavenge, result string, text *string) error 
 		chunk = new(int)
 	}
 
-	last, ok, err := w.write(s.stream, typeScavengeCompleted, 1, encodeTrace(struct {
+	last, ok, err := w.write(s.stream, typeScavengeCompleted, 1, encodeScavengeEvent(struct {
 		ID       string  `json:"scavengeId"`
 		Endpoint string  `json:"nodeEndpoint"`
 		Result   string  `json:"result"`
@@ -238,7 +238,7 @@ func (w *writer) writeCompleted(s *scavenge, result string, text *string) error 
 		Took     string  `json:"timeTaken"`
 		Saved    int64   `json:"spaceSaved"`
 		Chunk    *int    `json:"maxChunkScavenged,omitempty"`
-	}{s.id.String(), w.node.endpoint, result, text, timeSpan(time.Since(s.began)), s.saved, chunk}))
+	}{s.id.String(), w.node.endpoint, result, text, timeSpan(time.Since(s.startedAt)), s.saved, chunk}))
 
 	for n := int64(0); ok && err == nil && n <= last; n++ {
 		_, _, err = w.write(scavengesStream, TypeLink, 0, fmt.Appendf(nil, "%d@%s", n, s.stream))
@@ -255,8 +255,8 @@ func (w *writer) write(stream, eventType string, contentType int32, data []byte)
 	return r.Answer.First, r.Answer.Result == messages.Success, err
 }
 
-// encodeTrace encodes the data of an event that a scavenge writes.
-func encodeTrace(v any) []byte {
+// encodeScavengeEvent encodes the data of an event that a scavenge writes.
+func encodeScavengeEvent(v any) []byte {
 	b, _ := json.MarshalIndent(v, "", "  ")
 	return b
 }
@@ -276,8 +276,8 @@ func timeSpan(d time.Duration) string {
 	return text
 }
 
-// scavengeBegun builds the immediate reply to a scavenge request, as sent from 5.0 on.
-func scavengeBegun(result pb.ScavengeDatabaseResponse_ScavengeResult, id uuid.UUID) *pb.ScavengeDatabaseResponse {
+// scavengeResponse builds the immediate reply to a scavenge request, as sent from 5.0 on.
+func scavengeResponse(result pb.ScavengeDatabaseResponse_ScavengeResult, id uuid.UUID) *pb.ScavengeDatabaseResponse {
 	return &pb.ScavengeDatabaseResponse{Result: &result, ScavengeId: proto.String(id.String())}
 }
 

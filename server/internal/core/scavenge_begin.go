@@ -13,23 +13,23 @@ var errNoScavenge = errors.New("the node cannot scavenge now")
 
 // BeginScavenge asks the writer to start a scavenge, waits until it has started, and returns its ID. If a scavenge is
 // already running, it returns that scavenge's ID and false.
-func (n *Node) BeginScavenge(by *access.User) (id string, begun bool, err error) {
+func (n *Node) BeginScavenge(by *access.User) (id string, started bool, err error) {
 	r := n.NewRequest()
-	r.Command, r.User, r.atOnce = messages.ScavengeDatabase, by, true
+	r.Command, r.User, r.replyAtStart = messages.ScavengeDatabase, by, true
 
-	known := make(chan *pb.ScavengeDatabaseResponse, 1) // so that the writer does not block
+	replies := make(chan *pb.ScavengeDatabaseResponse, 1) // so that the writer does not block
 	n.submitLocal(r, func(c *Outcome) {
 		reply, _ := c.Scavenged.(*pb.ScavengeDatabaseResponse)
-		known <- reply
+		replies <- reply
 	})
 	select {
-	case reply := <-known:
+	case reply := <-replies:
 		if reply.GetScavengeId() == "" {
 			return "", false, errNoScavenge
 		}
 		return reply.GetScavengeId(), reply.GetResult() == pb.ScavengeDatabaseResponse_Started, nil
 	case <-n.RepliesEnded():
-		return "", false, errWriterEnded
+		return "", false, errWriterStopped
 	}
 }
 

@@ -56,7 +56,7 @@ func (n *Node) AppendSeveral(s *Several) (Outcome, error) {
 	case c := <-outcome:
 		return c, nil
 	case <-n.RepliesEnded():
-		return Outcome{}, errWriterEnded
+		return Outcome{}, errWriterStopped
 	}
 }
 
@@ -77,9 +77,9 @@ func (w *writer) appendSeveral(r *Request) error {
 		if err != nil {
 			return err
 		}
-		decisions[i], p.Failed, p.State = d, d.verdict != appendAll, d.state()
+		decisions[i], p.Failed, p.State = d, d.result != accepted, d.state()
 		failed = failed || p.Failed
-		repeated = repeated && (len(p.Events) == 0 || d.verdict == idempotent || d.verdict == undecided)
+		repeated = repeated && (len(p.Events) == 0 || d.result == idempotent || d.result == uncommittedRetry)
 	}
 
 	switch {
@@ -107,14 +107,14 @@ func (w *writer) decidePart(p *Part) (decision, error) {
 	d, err := w.decide(w.node.GRPCRules, p.Stream, expected, p.Events)
 
 	// A part may require that its stream is deleted. If the part has no events, a deleted stream also passes as absent.
-	onlyCheck, gone := len(p.Events) == 0, d.verdict == streamDeleted
+	onlyCheck, deleted := len(p.Events) == 0, d.result == streamDeleted
 	switch {
-	case onlyCheck && p.Expected == ExpectHardDeleted && gone,
-		onlyCheck && p.Expected == ExpectNoStream && (gone || d.info.softDeleted):
-		d.verdict = appendAll
-	case p.Expected == ExpectHardDeleted && !gone,
-		p.Expected == ExpectSoftDeleted && d.verdict == appendAll && !d.info.softDeleted:
-		d.verdict = wrongVersion
+	case onlyCheck && p.Expected == ExpectHardDeleted && deleted,
+		onlyCheck && p.Expected == ExpectNoStream && (deleted || d.info.softDeleted):
+		d.result = accepted
+	case p.Expected == ExpectHardDeleted && !deleted,
+		p.Expected == ExpectSoftDeleted && d.result == accepted && !d.info.softDeleted:
+		d.result = wrongVersion
 	}
 	return d, err
 }
@@ -123,7 +123,7 @@ func (w *writer) decidePart(p *Part) (decision, error) {
 // or a special value if the part failed because the stream is deleted.
 func (d *decision) state() int64 {
 	switch {
-	case d.verdict != streamDeleted:
+	case d.result != streamDeleted:
 		return d.info.Last
 	case d.info.Deleted:
 		return ExpectHardDeleted
@@ -139,7 +139,7 @@ func (w *writer) repeatSeveral(r *Request, decisions []decision) error {
 		if p.Failed = false; len(p.Events) == 0 {
 			continue
 		}
-		if d.verdict == undecided {
+		if d.result == uncommittedRetry {
 			r.Answer = RefusedWrite(messages.CommitTimeout, -1)
 			return nil
 		}

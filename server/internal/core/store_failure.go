@@ -51,7 +51,7 @@ func (w *writer) rollback(cause error) (known bool) {
 	w.end = w.store.Tip().End
 	w.ids.TakeBack(w.idsMark)
 	w.transactions.endBatch(false)
-	w.node.metadata.forget()
+	w.node.metadata.reset()
 
 	if !w.storeFailing {
 		w.storeFailing = true

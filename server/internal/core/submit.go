@@ -8,8 +8,8 @@ import (
 	"github.com/goeventstore/eventstore/messages"
 )
 
-// errWriterEnded is returned when the writer stops before it has answered a request.
-var errWriterEnded = errors.New("the server has stopped writing")
+// errWriterStopped is returned when the writer stops before it has answered a request.
+var errWriterStopped = errors.New("the server has stopped writing")
 
 // Write appends events and waits for the reply, without checking permissions. The writer takes ownership of m.Events.
 // Callbacks that run on the writer's goroutine must not call Write, because it would deadlock.
@@ -67,7 +67,7 @@ func (n *Node) submitAndWait(r *Request) (messages.AppendCompleted, error) {
 	case a := <-answer:
 		return a, nil
 	case <-n.RepliesEnded():
-		return messages.AppendCompleted{}, errWriterEnded
+		return messages.AppendCompleted{}, errWriterStopped
 	}
 }
 
@@ -77,7 +77,7 @@ func (n *Node) RepliesEnded() <-chan struct{} {
 	if n.InCluster() {
 		return n.Stop
 	}
-	return n.writer.ended
+	return n.writer.exited
 }
 
 // assignIDs generates an ID for each event that lacks one. Only events that the server itself creates can lack an ID.

@@ -34,7 +34,7 @@ func (w *writer) writeTransaction(r *Request) error {
 	now := w.batchTime
 	for i := range r.Write.Events {
 		e := &r.Write.Events[i]
-		if !t.ended {
+		if !t.commitAttempted {
 			w.transactions.addEvent(t, w.record(t.stream, int64(len(t.events)), e, now))
 		}
 		if _, err := w.stagePlaceholder(store.Pending, recordSize(t.stream, e)); err != nil {
@@ -54,7 +54,7 @@ func (w *writer) commitTransaction(r *Request) error {
 	}
 
 	// The first commit attempt closes the transaction to new events, even if it fails. Each attempt gets a log record.
-	t.ended = true
+	t.commitAttempted = true
 	if _, err := w.stagePlaceholder(store.Pending, recordSize(t.stream, &messages.NewEvent{})); err != nil {
 		return err
 	}
@@ -72,12 +72,12 @@ func (w *writer) commitTransaction(r *Request) error {
 		return err
 	}
 
-	switch d.verdict {
+	switch d.result {
 	case streamDeleted:
 		r.Answer = RefusedWrite(messages.StreamDeleted, -1)
 	case wrongVersion:
 		r.Answer = RefusedWrite(messages.WrongExpectedVersion, d.info.Last)
-	case idempotent, undecided:
+	case idempotent, uncommittedRetry:
 		// A repeated commit succeeds even if the first is still only staged. EventStoreDB commits in two steps, and has
 		// finished the first commit by the time it checks the second.
 		r.Answer, err = w.repeatedWrite(w.rules(r), t.stream, &d)

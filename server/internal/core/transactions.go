@@ -21,8 +21,8 @@ type transaction struct {
 	expected int64
 	// events buffers the events until the commit. Until then, each record's Number is its index in this slice, and its
 	// Prepare is the log position at which it was written.
-	events []store.Record
-	ended  bool // a commit was attempted, so later events are discarded
+	events          []store.Record
+	commitAttempted bool // a commit was attempted, so later events are discarded
 
 	done        bool  // the commit succeeded, and the events are in the stream
 	first, last int64 // event numbers that the commit assigned
@@ -60,7 +60,7 @@ func (all *transactions) find(id int64) *transaction {
 func (all *transactions) endBatch(stored bool) {
 	for _, t := range all.touched {
 		if !stored && all.byID[t.id] == t {
-			all.forget(t)
+			all.evict(t)
 		}
 	}
 
@@ -68,7 +68,7 @@ func (all *transactions) endBatch(stored bool) {
 	all.touched = all.touched[:0]
 }
 
-func (all *transactions) forget(t *transaction) {
+func (all *transactions) evict(t *transaction) {
 	all.used.Remove(t.used)
 	delete(all.byID, t.id)
 	all.size -= t.size
@@ -103,6 +103,6 @@ func (all *transactions) addSize(t *transaction, by int) {
 	t.size += by
 	all.size += by
 	for all.size > all.limit {
-		all.forget(all.used.Front().Value.(*transaction))
+		all.evict(all.used.Front().Value.(*transaction))
 	}
 }

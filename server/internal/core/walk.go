@@ -40,7 +40,7 @@ func (r *Reader) FirstReadable(stream string, info *StreamInfo) (int64, error) {
 	case info.maxAge == 0:
 		return min(info.Min, info.Last+1), nil
 	}
-	return (&pageReader{Reader: *r}).firstYoung(stream, info, info.Min)
+	return (&pageReader{Reader: *r}).firstUnexpired(stream, info, info.Min)
 }
 
 // Deliverable returns an event as a client gets it, and whether the user may read it. follow says whether links are

@@ -66,20 +66,20 @@ func (d *Rules) fits(e *messages.NewEvent) bool {
 	return size <= maxEventSize
 }
 
-// verdict is the result of checking a write's expected version and event IDs against the log.
-type verdict uint8
+// result is the result of checking a write's expected version and event IDs against the log.
+type checkResult uint8
 
 const (
-	appendAll  verdict = iota // the write is accepted
-	idempotent                // the write is a retry of events that are already committed
-	undecided                 // the write is a retry of events that are staged but not yet committed
+	accepted         checkResult = iota // the write is accepted
+	idempotent                          // the write is a retry of events that are already committed
+	uncommittedRetry                    // the write is a retry of events that are staged but not yet committed
 	wrongVersion
 	streamDeleted
 )
 
 // decision holds the result of validating a write, along with the stream state needed to act on it.
 type decision struct {
-	verdict     verdict
+	result      checkResult
 	info        StreamInfo
 	first, last int64 // for a retry, the numbers that its first and last events already have
 	newest      int64 // for a retry, the highest number found for its cached event IDs
@@ -97,16 +97,16 @@ func (w *writer) decide(rules *Rules, stream string, expected int64, events []me
 	d := decision{info: info}
 	// A hard-deleted stream rejects all writes. Its metastream stays writable only if it already has events.
 	if info.head.Tombstoned || (info.Deleted && info.Last < 0) {
-		d.verdict = streamDeleted
+		d.result = streamDeleted
 		return d, nil
 	}
 	if expected == ExpectStreamExists {
 		switch {
 		case info.softDeleted:
-			d.verdict = streamDeleted
+			d.result = streamDeleted
 			return d, nil
 		case info.Last < 0 && info.head.Meta < 0:
-			d.verdict = wrongVersion
+			d.result = wrongVersion
 			return d, nil
 		}
 	}
@@ -116,69 +116,69 @@ func (w *writer) decide(rules *Rules, stream string, expected int64, events []me
 		err = w.decideAny(&d, stream, events)
 		// A retry may list its events in a different order, so that the last precedes the first. EventStoreDB never
 		// answers such a write over TCP. We reject it, so that the client does not hang.
-		if d.verdict == idempotent && d.last < d.first && rules != w.node.GRPCRules {
-			d.verdict = wrongVersion
+		if d.result == idempotent && d.last < d.first && rules != w.node.GRPCRules {
+			d.result = wrongVersion
 		}
 	case expected < info.Last:
-		err = w.decideBehind(&d, stream, expected, events)
+		err = w.decideStale(&d, stream, expected, events)
 	case expected > info.Last: // a conflict, even if the event IDs are already known
-		d.verdict = wrongVersion
+		d.result = wrongVersion
 	}
 
 	// A retry can be acknowledged only if the original write has been committed.
-	if d.verdict == idempotent && err == nil {
+	if d.result == idempotent && err == nil {
 		var committed store.Head
 		committed, err = w.store.Head(stream, w.store.Tip().Commit)
 		if committed.Last < max(d.last, d.newest) {
-			d.verdict = undecided
+			d.result = uncommittedRetry
 		}
 	}
 	return d, err // by default the write is accepted, even if it reuses event IDs
 }
 
-// idsOfWrite is how many event IDs of a single write are cached for duplicate detection. Without this limit, one huge
+// maxCachedIDs is how many event IDs of a single write are cached for duplicate detection. Without this limit, one huge
 // write could evict the IDs of all other recent writes. The remaining IDs are looked up in the log.
-const idsOfWrite = 1000
+const maxCachedIDs = 1000
 
 // decideAny checks for duplicates in a write that has no exact expected version. It uses the cache of recent event IDs.
 // The write is new if its first event is not in the stream, a retry if all of its events are, and a conflict otherwise.
 func (w *writer) decideAny(d *decision, stream string, events []messages.NewEvent) error {
-	for i := range events[:min(len(events), idsOfWrite)] {
-		place, known := w.ids.Find(events[i].ID)
-		if !known || place.Stream != stream {
+	for i := range events[:min(len(events), maxCachedIDs)] {
+		location, known := w.ids.Find(events[i].ID)
+		if !known || location.Stream != stream {
 			if i > 0 {
-				d.verdict = wrongVersion
+				d.result = wrongVersion
 			}
 			return nil
 		}
 
 		if i == 0 {
-			d.first = place.Number
+			d.first = location.Number
 		}
-		d.last, d.newest = place.Number, max(d.newest, place.Number)
+		d.last, d.newest = location.Number, max(d.newest, location.Number)
 	}
 
-	same, err := w.hasRest(stream, d.last+1, d.info.Last, events)
-	d.last += int64(max(0, len(events)-idsOfWrite))
+	same, err := w.hasUncachedEvents(stream, d.last+1, d.info.Last, events)
+	d.last += int64(max(0, len(events)-maxCachedIDs))
 	switch {
 	case len(events) == 0:
 	case !same:
-		d.verdict = wrongVersion
+		d.result = wrongVersion
 	default:
-		d.verdict = idempotent
+		d.result = idempotent
 	}
 	return err
 }
 
-// hasRest finishes the duplicate check for a long write, whose later event IDs are not cached. It reports whether those
-// events appear in the stream starting at number first. last is the stream's last event number. Events that a scavenge
-// has removed are not compared.
-func (w *writer) hasRest(stream string, first, last int64, events []messages.NewEvent) (same bool, err error) {
-	if len(events) <= idsOfWrite {
+// hasUncachedEvents finishes the duplicate check for a long write, whose later event IDs are not cached. It reports
+// whether those events appear in the stream starting at number first. last is the stream's last event number. Events
+// that a scavenge has removed are not compared.
+func (w *writer) hasUncachedEvents(stream string, first, last int64, events []messages.NewEvent) (same bool, err error) {
+	if len(events) <= maxCachedIDs {
 		return true, nil
 	}
 
-	events = events[idsOfWrite:]
+	events = events[maxCachedIDs:]
 	end := first + int64(len(events)) - 1
 	if end > last {
 		return false, nil
@@ -192,15 +192,15 @@ func (w *writer) hasRest(stream string, first, last int64, events []messages.New
 	return same, err
 }
 
-// decideBehind checks a write whose expected version is older than the stream's current version. The write is a retry
+// decideStale checks a write whose expected version is older than the stream's current version. The write is a retry
 // if its events are exactly the ones that follow the expected version. Otherwise it is normally a conflict.
-func (w *writer) decideBehind(d *decision, stream string, expected int64, events []messages.NewEvent) error {
-	d.verdict = wrongVersion
+func (w *writer) decideStale(d *decision, stream string, expected int64, events []messages.NewEvent) error {
+	d.result = wrongVersion
 	if len(events) == 0 {
 		return nil
 	}
 
-	for i := range events[:min(len(events), idsOfWrite)] {
+	for i := range events[:min(len(events), maxCachedIDs)] {
 		number := expected + 1 + int64(i)
 		same, err := w.hasIDAt(events[i].ID, stream, number)
 		if err != nil {
@@ -208,16 +208,16 @@ func (w *writer) decideBehind(d *decision, stream string, expected int64, events
 		}
 		if !same {
 			if i == 0 && expected == ExpectNoStream && d.info.softDeleted {
-				d.verdict = appendAll // a soft-deleted stream counts as nonexistent
+				d.result = accepted // a soft-deleted stream counts as nonexistent
 			}
 			return nil
 		}
 	}
-	if same, err := w.hasRest(stream, expected+1+idsOfWrite, d.info.Last, events); err != nil || !same {
+	if same, err := w.hasUncachedEvents(stream, expected+1+maxCachedIDs, d.info.Last, events); err != nil || !same {
 		return err
 	}
 
-	d.verdict = idempotent
+	d.result = idempotent
 	d.first, d.last = expected+1, expected+int64(len(events))
 	return nil
 }
@@ -225,7 +225,7 @@ func (w *writer) decideBehind(d *decision, stream string, expected int64, events
 // hasIDAt reports whether the stream's event with the given number has the given ID. It tries the ID cache before the
 // log.
 func (w *writer) hasIDAt(id uuid.UUID, stream string, number int64) (same bool, err error) {
-	if place, known := w.ids.Find(id); known && place.Number == number && place.Stream == stream {
+	if location, known := w.ids.Find(id); known && location.Number == number && location.Stream == stream {
 		return true, nil
 	}
 
@@ -248,33 +248,33 @@ func (w *writer) append(r *Request) error {
 	if rules := w.node.Dialect; len(r.Write.Events) == 0 && rules.Kurrent && !rules.NoAppendRecords {
 		d.acceptDeleted(r.Write.Expected)
 	}
-	return w.carryOut(r, &d)
+	return w.applyDecision(r, &d)
 }
 
 // acceptDeleted lets an append without events succeed on a deleted stream, as it does from 26.0.3 on. Those versions
 // treat such an append as a version check, in which a deleted stream counts as nonexistent.
 func (d *decision) acceptDeleted(expected int64) {
 	switch {
-	case d.verdict == streamDeleted && d.info.Deleted:
+	case d.result == streamDeleted && d.info.Deleted:
 		if expected == ExpectAny || expected == ExpectNoStream || expected == messages.DeletedNumber {
-			d.verdict, d.info.Last, d.info.softDeleted = appendAll, messages.DeletedNumber, false
+			d.result, d.info.Last, d.info.softDeleted = accepted, messages.DeletedNumber, false
 		}
 	case d.info.softDeleted && expected == ExpectNoStream:
-		d.verdict = appendAll // the empty append still reopens the stream
+		d.result = accepted // the empty append still reopens the stream
 	}
 }
 
-// carryOut acts on the result of validating a write. It stages the events if the write was accepted, and sets the reply
-// in every case.
-func (w *writer) carryOut(r *Request, d *decision) (err error) {
-	switch d.verdict {
+// applyDecision acts on the result of validating a write. It stages the events if the write was accepted, and sets the
+// reply in every case.
+func (w *writer) applyDecision(r *Request, d *decision) (err error) {
+	switch d.result {
 	case streamDeleted:
 		r.Answer = RefusedWrite(messages.StreamDeleted, -1)
 	case wrongVersion:
 		r.Answer = RefusedWrite(messages.WrongExpectedVersion, d.info.Last)
 	case idempotent:
 		r.Answer, err = w.repeatedWrite(w.rules(r), r.Write.Stream, d)
-	case undecided:
+	case uncommittedRetry:
 		r.Answer = RefusedWrite(messages.CommitTimeout, -1)
 	default:
 		err = w.appendEvents(r, d)
@@ -300,7 +300,7 @@ func (w *writer) appendEvents(r *Request, d *decision) error {
 	}
 	for i := range m.Events {
 		if err == nil {
-			w.skipIDs = i >= idsOfWrite
+			w.skipIDs = i >= maxCachedIDs
 			position, err = w.stage(m.Stream, first+int64(i), &m.Events[i], now)
 		}
 	}
@@ -346,14 +346,14 @@ func completed(first, last, position int64) messages.AppendCompleted {
 // RefusedWrite returns the reply to a failed write. current is the last event number of the stream.
 func RefusedWrite(result messages.OperationResult, current int64) messages.AppendCompleted {
 	return messages.AppendCompleted{
-		Result: result, Message: refusal(result),
+		Result: result, Message: rejectionMessage(result),
 		First: messages.FailedNumber, Last: messages.FailedNumber,
 		HasPosition: true, Prepare: messages.FailedNumber, Commit: 0,
 		HasCurrent: true, CurrentVersion: current,
 	}
 }
 
-func refusal(result messages.OperationResult) string {
+func rejectionMessage(result messages.OperationResult) string {
 	switch result {
 	case messages.WrongExpectedVersion:
 		return textWrongVersion

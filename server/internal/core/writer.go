@@ -22,12 +22,12 @@ type writer struct {
 	now   func() time.Time
 	newID func() uuid.UUID
 
-	end       int64 // log position for the next record
-	arena     arena
-	staging   [1]store.Record          // scratch buffer, so that staging a record does not allocate
-	streams   []string                 // the streams that have new events in the current batch
-	followers []func(streams []string) // functions registered with Node.OnCommit
-	timeouts  timeoutQueue
+	end             int64 // log position for the next record
+	arena           arena
+	staging         [1]store.Record          // scratch buffer, so that staging a record does not allocate
+	streams         []string                 // the streams that have new events in the current batch
+	commitCallbacks []func(streams []string) // functions registered with Node.OnCommit
+	timeouts        timeoutQueue
 
 	idsMark      uint32 // where to rewind the event ID cache if the current batch fails
 	skipIDs      bool   // while set, the IDs of staged events are not cached
@@ -41,19 +41,19 @@ type writer struct {
 
 	replication *replication // nil without a cluster
 
-	ahead          store.AheadWriter // nil unless large appends can be stored in chunks
-	large          *largeAppend      // the append that is being stored in chunks, or nil
-	portion        chan struct{}     // wakes the writer to store the next chunk; buffers one signal
-	portionRecords []store.Record    // scratch buffer for the records of one chunk
+	ahead        store.AheadWriter // nil unless large appends can be stored in chunks
+	large        *largeAppend      // the append that is being stored in chunks, or nil
+	nextChunk    chan struct{}     // wakes the writer to store the next chunk; buffers one signal
+	chunkRecords []store.Record    // scratch buffer for the records of one chunk
 
 	scavenge   *scavenge     // the running scavenge, or nil
 	scavenging chan struct{} // wakes the writer for the next scavenge step; buffers one signal
 
 	// wake signals that requests are queued or that the writer should stop. Sends never block, and it is never closed.
 	wake chan struct{}
-	// ended is closed when the writer goroutine exits. No request is answered after that.
-	ended chan struct{}
-	pool  sync.Pool // recycles *Request values
+	// exited is closed when the writer goroutine exits. No request is answered after that.
+	exited chan struct{}
+	pool   sync.Pool // recycles *Request values
 
 	mu      sync.Mutex
 	waiting []*Request
@@ -74,13 +74,13 @@ type Request struct {
 	links *LinkBatch      // links written by a projection; if set, the fields above are unused
 	local bool            // a follower must reject the request instead of forwarding it
 
-	several *Several // set instead of Write for a multi-stream append
-	atOnce  bool     // reply when the scavenge starts, whichever version is emulated
+	several      *Several // set instead of Write for a multi-stream append
+	replyAtStart bool     // reply when the scavenge starts, whichever version is emulated
 	Outcome
 }
 
-// maxKept limits the size of the buffers that a pooled request keeps for reuse. Larger buffers are dropped.
-const maxKept = 64 << 10
+// maxPooledBuffer limits the size of the buffers that a pooled request keeps for reuse. Larger buffers are dropped.
+const maxPooledBuffer = 64 << 10
 
 func newWriter(s *Node, newID func() uuid.UUID) *writer {
 	w := &writer{
@@ -95,8 +95,8 @@ func newWriter(s *Node, newID func() uuid.UUID) *writer {
 
 		transactions: newTransactions(maxTransactionBytes),
 		scavenging:   make(chan struct{}, 1),
-		portion:      make(chan struct{}, 1),
-		ended:        make(chan struct{}),
+		nextChunk:    make(chan struct{}, 1),
+		exited:       make(chan struct{}),
 	}
 
 	w.pool.New = func() any { return new(Request) }
@@ -124,7 +124,7 @@ func (n *Node) Submit(requests ...*Request) {
 func (w *writer) release(r *Request) {
 	clear(r.Write.Events)
 	kept := Request{Body: r.Body[:0], Write: messages.Append{Events: r.Write.Events[:0]}}
-	if cap(kept.Body) > maxKept || cap(kept.Write.Events) > maxKept/64 {
+	if cap(kept.Body) > maxPooledBuffer || cap(kept.Write.Events) > maxPooledBuffer/64 {
 		kept = Request{}
 	}
 
@@ -148,21 +148,21 @@ func (w *writer) close() {
 }
 
 func (w *writer) run() {
-	defer close(w.ended)
+	defer close(w.exited)
 	defer w.timeouts.timer.Stop()
 
-	var news <-chan struct{}
+	var clusterChanged <-chan struct{}
 	var overdue <-chan time.Time
 	if w.replication != nil {
 		defer w.replication.timer.Stop()
-		news, overdue = w.replication.member.changed, w.replication.timer.C
+		clusterChanged, overdue = w.replication.member.changed, w.replication.timer.C
 	}
 
 	var taken []*Request
 	for {
 		select {
 		case <-w.wake:
-		case <-news:
+		case <-clusterChanged:
 			w.followCluster()
 			continue
 		case <-overdue:
@@ -174,8 +174,8 @@ func (w *writer) run() {
 		case <-w.scavenging:
 			w.stepScavenge()
 			continue
-		case <-w.portion:
-			w.storePortion()
+		case <-w.nextChunk:
+			w.storeChunk()
 			continue
 		}
 
@@ -190,7 +190,7 @@ func (w *writer) run() {
 		for rest := taken; len(rest) > 0; {
 			batch := w.untilLarge(rest[:min(len(rest), maxBatch)])
 			rest = rest[len(batch):]
-			if batch = w.hold(batch); len(batch) > 0 {
+			if batch = w.postponeConflicting(batch); len(batch) > 0 {
 				w.commit(batch)
 			}
 			if len(rest) > 0 && w.isLarge(rest[0]) {
@@ -215,7 +215,7 @@ func (w *writer) commit(batch []*Request) {
 		return
 	}
 
-	w.notifyFollowers()
+	w.notifyCommit()
 	w.replyAll(batch)
 }
 
@@ -275,10 +275,10 @@ func (w *writer) beginBatch() {
 	w.idsMark = w.ids.Mark()
 }
 
-// notifyFollowers finishes a stored batch and tells the Node.OnCommit callbacks which streams have new events.
-func (w *writer) notifyFollowers() {
+// notifyCommit finishes a stored batch and tells the Node.OnCommit callbacks which streams have new events.
+func (w *writer) notifyCommit() {
 	w.transactions.endBatch(true)
-	for _, f := range w.followers {
+	for _, f := range w.commitCallbacks {
 		f(w.streams)
 	}
 
