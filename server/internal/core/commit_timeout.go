@@ -36,7 +36,9 @@ func newTimeoutQueue() timeoutQueue {
 // because they will not be written.
 func (w *writer) replyAtTimeout(r *Request) {
 	r.Requester.BodyReleased(r.Size)
-	r.Size, r.Body, r.Write = 0, nil, messages.Append{}
+	r.Size = 0
+	r.Body = nil
+	r.Write = messages.Append{}
 
 	l := &w.timeouts
 	l.requests = append(l.requests, timedRequest{r, l.deadline(commitTimeout)})

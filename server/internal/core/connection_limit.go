@@ -26,11 +26,13 @@ type Admission[C comparable] struct {
 // removing it from open. idlest must return the zero value if all connections are in use. The caller must hold the lock
 // that guards open, and add the new connection itself.
 func Admit[C comparable, V any](open map[C]V, idlest func() C) (a Admission[C]) {
-	if a.Full = len(open) >= MaxConnections; a.Full {
+	a.Full = len(open) >= MaxConnections
+	if a.Full {
 		a.Evicted = idlest()
 		delete(open, a.Evicted)
 	}
-	a.Spare, a.Refused = len(open) >= MaxConnections, len(open) >= MaxConnections+spareConnections
+	a.Spare = len(open) >= MaxConnections
+	a.Refused = len(open) >= MaxConnections+spareConnections
 	return a
 }
 

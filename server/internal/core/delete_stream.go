@@ -19,7 +19,8 @@ func (w *writer) delete(r *Request) error {
 		return err
 	}
 
-	if neverWritten := d.info.Last < 0 && d.info.head.Meta < 0; neverWritten && !r.Hard && w.rules(r).Generation >= Generation2110 {
+	neverWritten := d.info.Last < 0 && d.info.head.Meta < 0
+	if neverWritten && !r.Hard && w.rules(r).Generation >= Generation2110 {
 		d.result = wrongVersion
 	}
 	switch d.result {
@@ -37,7 +38,9 @@ func (w *writer) delete(r *Request) error {
 		event.Type = TypeStreamDeleted
 		position, err = w.stage(stream, messages.DeletedNumber, &event, w.batchTime)
 	} else {
-		event.Type, event.ContentType, event.Data = TypeMetadata, 1, fmt.Appendf(nil, softDeleteMetadata, w.node.Dialect.SoftDeleteNumber())
+		event.Type = TypeMetadata
+		event.ContentType = 1
+		event.Data = fmt.Appendf(nil, softDeleteMetadata, w.node.Dialect.SoftDeleteNumber())
 		position, err = w.stage(metaPrefix+stream, d.info.head.Meta+1, &event, w.batchTime)
 	}
 

@@ -47,10 +47,13 @@ func (w *writer) redirect(request *Request) {
 func (w *writer) forward(request *Request) {
 	r := w.replication
 	r.lastSeq++
-	from, to, seq, cluster := r.member, r.leader, r.lastSeq, r.member.cluster
+	from, to := r.member, r.leader
+	seq := r.lastSeq
+	cluster := r.member.cluster
 	r.forwarded = append(r.forwarded, forwarded{request.Origin, seq, w.timeouts.deadline(forwardTimeout)})
 
-	request.local, request.Size = true, 0
+	request.local = true
+	request.Size = 0
 	request.Requester = &callback{func(answered *Outcome) {
 		reply := leaderReply{seq, *answered}
 		r.world.Send(to, from.id, func() {

@@ -16,7 +16,8 @@ func (d *Rules) HiddenFromAll(stream string) bool {
 		return false
 	}
 	rest, ofGroup := strings.CutPrefix(stream, "$persistentsubscription-"+access.AllStreams+"::")
-	return stream == epochStream || ofGroup && (strings.HasSuffix(rest, "-checkpoint") || strings.HasSuffix(rest, "-parked"))
+	isGroupState := ofGroup && (strings.HasSuffix(rest, "-checkpoint") || strings.HasSuffix(rest, "-parked"))
+	return stream == epochStream || isGroupState
 }
 
 // hiddenFromPlainRead reports whether an unfiltered read of $all omits the events of a stream. The unfiltered case

@@ -31,8 +31,8 @@ const (
 // because a projection could write a link to the same stream between two chunks.
 func (w *writer) isLarge(r *Request) bool {
 	n := len(r.Write.Events)
-	return w.ahead != nil && (n > chunkEvents || n > 1 && len(r.Body) > chunkBytes) &&
-		r.Command == messages.WriteEvents && !strings.HasPrefix(r.Write.Stream, "$")
+	exceedsChunk := n > chunkEvents || (n > 1 && len(r.Body) > chunkBytes)
+	return w.ahead != nil && exceedsChunk && r.Command == messages.WriteEvents && !strings.HasPrefix(r.Write.Stream, "$")
 }
 
 // untilLarge returns the requests before the first large append.
@@ -115,7 +115,9 @@ func (w *writer) storeChunk() {
 	for l.written < len(events) && len(w.chunkRecords) < chunkEvents && size < chunkBytes {
 		e := &events[l.written]
 		r := w.record(stream, l.first+int64(l.written), e, w.batchTime)
-		r.Commit, r.Prepare, l.position = l.end, l.end, l.end
+		r.Commit = l.end
+		r.Prepare = l.end
+		l.position = l.end
 		w.chunkRecords = append(w.chunkRecords, r)
 		l.end += recordSize(stream, e)
 		l.written++
@@ -132,7 +134,8 @@ func (w *writer) storeChunk() {
 	case l.written < len(events):
 		Signal(w.nextChunk)
 	default:
-		w.finishLarge(w.ahead.FinishAhead(l.end))
+		err = w.ahead.FinishAhead(l.end)
+		w.finishLarge(err)
 	}
 }
 

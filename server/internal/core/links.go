@@ -40,7 +40,8 @@ func (v View) resolve(r *store.Record) (Resolved, error) {
 	target, stream, err := v.Follow(r)
 	out := Resolved{Link: r.Encoded, Target: stream}
 	if target != nil {
-		out.Event, out.TargetAt = target.Encoded, target.Position()
+		out.Event = target.Encoded
+		out.TargetAt = target.Position()
 	}
 	return out, err
 }

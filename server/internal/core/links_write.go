@@ -42,7 +42,9 @@ func LinkEpoch(metadata []byte) (epoch int64, ok bool) {
 // WriteLinks asks the writer to add links, and returns at once. The requester gets the reply.
 func (n *Node) WriteLinks(b *LinkBatch, to Requester) {
 	r := n.NewRequest()
-	r.Requester, r.links, r.local = to, b, true
+	r.Requester = to
+	r.links = b
+	r.local = true
 	n.Submit(r)
 }
 

@@ -162,7 +162,8 @@ func (v View) Info(stream string) (StreamInfo, error) {
 	if err != nil {
 		return StreamInfo{}, err
 	}
-	i.Min, i.maxAge = m.TruncateBefore, m.MaxAge
+	i.Min = m.TruncateBefore
+	i.maxAge = m.MaxAge
 	i.softDeleted = m.TruncateBefore == v.dialect.SoftDeleteNumber()
 	if m.MaxCount > 0 {
 		i.Min = max(i.Min, i.Last-m.MaxCount+1)
@@ -224,10 +225,10 @@ func (v View) EventRecord(stream string, number int64) (e messages.EventRecord, 
 		decodeErr = e.Decode(r.Encoded, nil)
 		return false
 	})
-	if err == nil {
-		err = decodeErr
+	if err != nil {
+		return e, err
 	}
-	return e, err
+	return e, decodeErr
 }
 
 // withTruncateBefore returns stream metadata with $tb ("truncate before") set to number, which is how a soft-deleted

@@ -76,11 +76,19 @@ var ErrClosed = errors.New("the server was closed")
 // OnCommit and calls Run.
 func Open(cfg *Config) (*Node, error) {
 	n := &Node{
-		Dialect: cfg.Dialect, Log: cfg.Log, Store: cfg.Store, Now: cfg.Now, member: cfg.Member, events: cfg.Events,
-		endpoint: cfg.Endpoint, Stop: cfg.Stop, GRPCRules: cfg.Dialect.forGRPC(),
+		Dialect:   cfg.Dialect,
+		Log:       cfg.Log,
+		Store:     cfg.Store,
+		Now:       cfg.Now,
+		member:    cfg.Member,
+		events:    cfg.Events,
+		endpoint:  cfg.Endpoint,
+		Stop:      cfg.Stop,
+		GRPCRules: cfg.Dialect.forGRPC(),
 	}
 	n.Access = access.NewControl(access.Options{
-		NoAnonymous: cfg.Dialect.NoAnonymous, MetaOfMeta: cfg.Dialect.Generation >= Generation20,
+		NoAnonymous: cfg.Dialect.NoAnonymous,
+		MetaOfMeta:  cfg.Dialect.Generation >= Generation20,
 	}, n.accessList, cfg.Log)
 
 	n.writer = newWriter(n, cfg.NewID)

@@ -82,7 +82,8 @@ type allReader struct {
 
 // start initializes the page from the request. The position -1/-1 stands for the end of the log, and is replaced in m.
 func (r *allReader) start(m *messages.AllRead) {
-	r.left, r.resolve = m.Count, m.ResolveLinks
+	r.left = m.Count
+	r.resolve = m.ResolveLinks
 	if m.Commit == -1 && m.Prepare == -1 && m.Count <= maxReadCount {
 		m.Commit, m.Prepare = r.End, r.End
 	}
@@ -126,7 +127,9 @@ func (r *allReader) check(m *messages.AllRead) error {
 
 // fail marks the page as failed, with the given result and message.
 func (r *allReader) fail(result messages.ReadAllResult, text string) {
-	r.page.Result, r.page.Error, r.page.NextCommit, r.page.NextPrepare = result, text, -1, -1
+	r.page.Result = result
+	r.page.Error = text
+	r.page.NextCommit, r.page.NextPrepare = -1, -1
 }
 
 func (r *allReader) read(m *messages.AllRead) error {
@@ -148,7 +151,7 @@ func (r *allReader) source() store.Store {
 }
 
 // forward fills the page with the events at and after from. The commit position must be a record boundary, except that
-// advanced position past the last commit gives an empty page.
+// any position past the last commit gives an empty page.
 func (r *allReader) forward(from store.Position) error {
 	if from.Commit > r.At {
 		return nil
@@ -160,7 +163,8 @@ func (r *allReader) forward(from store.Position) error {
 		return ReadError(fmt.Sprintf(textNoRecordBegins, from.Commit))
 	}
 
-	if err := cmp.Or(r.source().Log(from, r.At, r.add), r.err); err != nil || !r.advanced {
+	scanErr := r.source().Log(from, r.At, r.add)
+	if err := cmp.Or(scanErr, r.err); err != nil || !r.advanced {
 		return err
 	}
 
@@ -208,7 +212,8 @@ func (r *allReader) backward(end store.Position) error {
 	if err != nil {
 		return err
 	}
-	if err := cmp.Or(r.source().LogBackward(before, r.At, r.add), r.err); err != nil || !r.advanced {
+	scanErr := r.source().LogBackward(before, r.At, r.add)
+	if err := cmp.Or(scanErr, r.err); err != nil || !r.advanced {
 		return err
 	}
 
@@ -252,7 +257,8 @@ func (r *allReader) add(e *store.Record) bool {
 		w.Left--
 		matched := !r.dialect.HiddenFromAll(e.Stream)
 		if matched {
-			if matched, r.err = w.Picks(e); r.err != nil {
+			matched, r.err = w.Picks(e)
+			if r.err != nil {
 				return false
 			}
 		}
@@ -260,13 +266,15 @@ func (r *allReader) add(e *store.Record) bool {
 			w.Left = 0
 		}
 		if !matched {
-			r.last, r.advanced = e.Position(), true
+			r.last = e.Position()
+			r.advanced = true
 			r.full = w.Left <= 0
 			return !r.full
 		}
 	} else if r.dialect.hiddenFromPlainRead(e.Stream) {
 		// Hidden events do not count toward the page size. Otherwise, a page in the middle of the log could be empty.
-		r.last, r.advanced = e.Position(), true
+		r.last = e.Position()
+		r.advanced = true
 		return true
 	}
 
@@ -287,9 +295,11 @@ func (r *allReader) add(e *store.Record) bool {
 		more = len(r.b) <= messages.MaxFrame
 	}
 
-	r.last, r.advanced = e.Position(), true
+	r.last = e.Position()
+	r.advanced = true
 	r.left--
-	r.full = r.left <= 0 || !more || r.window != nil && r.window.Left <= 0
+	scanLimitReached := r.window != nil && r.window.Left <= 0
+	r.full = r.left <= 0 || !more || scanLimitReached
 	return !r.full
 }
 

@@ -121,10 +121,12 @@ func (d *eventDecoder) decode(event, link []byte, size int) bool {
 
 // DecodeResolved decodes an event and the link to it. Both may be nil.
 func DecodeResolved(event, link []byte, names *messages.Names) (e messages.ResolvedEvent, err error) {
-	if e.HasEvent = event != nil; e.HasEvent {
+	e.HasEvent = event != nil
+	if e.HasEvent {
 		err = e.Event.Decode(event, names)
 	}
-	if e.HasLink = link != nil; e.HasLink && err == nil {
+	e.HasLink = link != nil
+	if e.HasLink && err == nil {
 		err = e.Link.Decode(link, names)
 	}
 	return e, err
@@ -233,7 +235,8 @@ func (e *pageReader) backward(m *messages.StreamRead, info *StreamInfo) (message
 	p := messages.StreamPage{Next: -1, Last: info.Last}
 	start := max(0, from-int64(m.Count)+1)
 	if start <= info.Min {
-		start, p.EndOfStream = info.Min, true
+		start = info.Min
+		p.EndOfStream = true
 	}
 	if err := e.read(m, info, start, from); err != nil {
 		return messages.StreamPage{}, err
@@ -242,7 +245,8 @@ func (e *pageReader) backward(m *messages.StreamRead, info *StreamInfo) (message
 	if e.full && e.last > start {
 		return messages.StreamPage{Next: e.last - 1, Last: info.Last}, nil
 	}
-	if start == 0 || (start <= info.Last && e.last != start) {
+	startIsMissing := start <= info.Last && e.last != start
+	if start == 0 || startIsMissing {
 		p.EndOfStream = true
 	}
 	if !p.EndOfStream {
@@ -277,10 +281,10 @@ func (e *pageReader) read(m *messages.StreamRead, info *StreamInfo, first, last 
 	} else {
 		err = from.Events(m.Stream, first, last, e.At, add)
 	}
-	if err == nil {
-		err = e.err
+	if err != nil {
+		return err
 	}
-	return err
+	return e.err
 }
 
 // add adds an event without resolving links.

@@ -61,7 +61,8 @@ func (r *Reader) errorText(err error) string {
 // of an Error result.
 func (r *Reader) ReadEvent(m *messages.EventRead) (result messages.ReadEventResult, found Resolved, text string) {
 	result, found, err := r.resolvedEvent(m)
-	if err == nil && (result == messages.ReadEventNoStream || result == messages.ReadEventNotFound) {
+	missing := result == messages.ReadEventNoStream || result == messages.ReadEventNotFound
+	if err == nil && missing {
 		result, err = r.missingMetadata(m.Stream, result)
 	}
 
@@ -142,7 +143,8 @@ func (v View) missingMetadata(stream string, result messages.ReadEventResult) (m
 	// the stream's name. It counts those characters in UTF-16 code units.
 	rest, ok := strings.CutPrefix(stream, "$")
 	second, size := utf8.DecodeRuneInString(rest)
-	if !ok || len(rest) <= size || second > 0xFFFF || second != '$' && v.dialect.Generation >= Generation2110 {
+	isMetaPrefix := second == '$' || v.dialect.Generation < Generation2110
+	if !ok || len(rest) <= size || second > 0xFFFF || !isMetaPrefix {
 		return result, nil
 	}
 

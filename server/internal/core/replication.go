@@ -78,10 +78,12 @@ func (w *writer) lockCluster() bool {
 	}
 
 	s := world.Status(r.member.id)
-	if r.leads && (!s.Leads || s.Term != r.term) {
+	leadsSameTerm := s.Leads && s.Term == r.term
+	if r.leads && !leadsSameTerm {
 		w.lostLeadership(&s)
 	}
-	r.leader, r.resigning = s.Leader, s.Resigning
+	r.leader = s.Leader
+	r.resigning = s.Resigning
 
 	if err := w.applyLog(&s); err != nil {
 		w.node.Log.LogAttrs(context.Background(), slog.LevelError, "cannot store the replicated log", slog.Any("err", err))
@@ -208,7 +210,8 @@ func (w *writer) lostLeadership(s *quorum.Status) {
 // becameLeader sets this node up as the new leader. Its whole log is already committed at this point.
 func (w *writer) becameLeader(s *quorum.Status) {
 	r := w.replication
-	r.leads, r.term = true, s.Term
+	r.leads = true
+	r.term = s.Term
 	r.member.term.Store(s.Term)
 	if err := w.node.events.BecameLeader(); err != nil {
 		w.node.Log.LogAttrs(context.Background(), slog.LevelError, "cannot load persistent subscriptions", slog.Any("err", err))
@@ -290,7 +293,8 @@ func (w *writer) proposeStaged(batch []*Request) {
 	p := proposal{entries: r.staged, tip: r.member.store.Staged(), due: w.timeouts.deadline(commitTimeout)}
 	if len(r.records) > 0 {
 		r.staged++
-		p.entries, p.streams = r.staged, slices.Clone(w.streams)
+		p.entries = r.staged
+		p.streams = slices.Clone(w.streams)
 	}
 
 	for _, request := range batch {

@@ -29,7 +29,8 @@ type Rules struct {
 // older.
 func (d *Rules) forGRPC() *Rules {
 	rules := *d
-	rules.Generation, rules.origin = max(d.Generation, Generation2310), d
+	rules.Generation = max(d.Generation, Generation2310)
+	rules.origin = d
 	return &rules
 }
 
@@ -111,7 +112,9 @@ func (d *Rules) confirmsUncommitted() bool {
 // GroupRules returns the rules for persistent subscriptions.
 func (d *Rules) GroupRules() groups.Rules {
 	return groups.Rules{
-		FreeSlots: d.Generation >= Generation50, KeepCounts: d.Generation >= Generation20, ZeroTimeout: d.Generation >= Generation20,
+		FreeSlots:   d.Generation >= Generation50,
+		KeepCounts:  d.Generation >= Generation20,
+		ZeroTimeout: d.Generation >= Generation20,
 		ReplaysLast: d.Generation >= Generation2110,
 	}
 }

@@ -47,7 +47,8 @@ type scavenge struct {
 // StartScavenge asks the writer to begin a scavenge. It does not wait for the end.
 func (n *Node) StartScavenge(by *access.User) {
 	r := n.NewRequest()
-	r.Command, r.User = messages.ScavengeDatabase, by
+	r.Command = messages.ScavengeDatabase
+	r.User = by
 	n.submitLocal(r, func(*Outcome) {})
 }
 
@@ -186,7 +187,8 @@ func (w *writer) stepScavenge() {
 		}
 
 		// Compact even if this run found nothing, because an earlier run may have been interrupted before compacting.
-		if s.err = err; err == nil {
+		s.err = err
+		if err == nil {
 			s.err = w.store.Compact(s.stop)
 		}
 	}

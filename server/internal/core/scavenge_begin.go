@@ -15,7 +15,9 @@ var errNoScavenge = errors.New("the node cannot scavenge now")
 // already running, it returns that scavenge's ID and false.
 func (n *Node) BeginScavenge(by *access.User) (id string, started bool, err error) {
 	r := n.NewRequest()
-	r.Command, r.User, r.replyAtStart = messages.ScavengeDatabase, by, true
+	r.Command = messages.ScavengeDatabase
+	r.User = by
+	r.replyAtStart = true
 
 	replies := make(chan *pb.ScavengeDatabaseResponse, 1) // so that the writer does not block
 	n.submitLocal(r, func(c *Outcome) {

@@ -48,7 +48,9 @@ func EventSize(e *messages.NewEvent) int {
 // an error, the writer may still use s.
 func (n *Node) AppendSeveral(s *Several) (Outcome, error) {
 	r := n.NewRequest()
-	r.Command, r.GRPC, r.several = messages.WriteEvents, true, s
+	r.Command = messages.WriteEvents
+	r.GRPC = true
+	r.several = s
 
 	outcome := make(chan Outcome, 1) // so that the writer does not block
 	n.submitLocal(r, func(c *Outcome) { outcome <- *c })
@@ -77,9 +79,12 @@ func (w *writer) appendSeveral(r *Request) error {
 		if err != nil {
 			return err
 		}
-		decisions[i], p.Failed, p.State = d, d.result != accepted, d.state()
+		decisions[i] = d
+		p.Failed = d.result != accepted
+		p.State = d.state()
 		failed = failed || p.Failed
-		repeated = repeated && (len(p.Events) == 0 || d.result == idempotent || d.result == uncommittedRetry)
+		isRetry := d.result == idempotent || d.result == uncommittedRetry
+		repeated = repeated && (len(p.Events) == 0 || isRetry)
 	}
 
 	switch {
@@ -136,7 +141,8 @@ func (w *writer) repeatSeveral(r *Request, decisions []decision) error {
 	position := int64(-1)
 	for i := range decisions {
 		p, d := &r.several.Parts[i], &decisions[i]
-		if p.Failed = false; len(p.Events) == 0 {
+		p.Failed = false
+		if len(p.Events) == 0 {
 			continue
 		}
 		if d.result == uncommittedRetry {
@@ -148,7 +154,8 @@ func (w *writer) repeatSeveral(r *Request, decisions []decision) error {
 		if err != nil {
 			return err
 		}
-		p.State, position = a.Last, max(position, a.Commit)
+		p.State = a.Last
+		position = max(position, a.Commit)
 	}
 
 	r.Answer = completed(-1, -1, position)

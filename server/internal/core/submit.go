@@ -15,7 +15,8 @@ var errWriterStopped = errors.New("the server has stopped writing")
 // Callbacks that run on the writer's goroutine must not call Write, because it would deadlock.
 func (n *Node) Write(m *messages.Append) (messages.AppendCompleted, error) {
 	r := n.NewRequest()
-	r.Command, r.Write = messages.WriteEvents, *m
+	r.Command = messages.WriteEvents
+	r.Write = *m
 	return n.submitAndWait(r)
 }
 
@@ -28,8 +29,10 @@ func (n *Node) WriteEvent(stream string, expected int64, e messages.NewEvent) (m
 // DeleteStream asks the writer to delete a stream, and waits for the reply. Permissions are not checked.
 func (n *Node) DeleteStream(stream string, expected int64, hard bool) (messages.AppendCompleted, error) {
 	r := n.NewRequest()
-	r.Command, r.Hard = messages.DeleteStream, hard
-	r.Write.Stream, r.Write.Expected = stream, expected
+	r.Command = messages.DeleteStream
+	r.Hard = hard
+	r.Write.Stream = stream
+	r.Write.Expected = expected
 	return n.submitAndWait(r)
 }
 
@@ -37,7 +40,8 @@ func (n *Node) DeleteStream(stream string, expected int64, hard bool) (messages.
 func (n *Node) WriteAsync(stream string, expected int64, e messages.NewEvent, done func(*messages.AppendCompleted)) {
 	r := n.NewRequest()
 	r.Command = messages.WriteEvents
-	r.Write.Stream, r.Write.Expected = stream, expected
+	r.Write.Stream = stream
+	r.Write.Expected = expected
 	r.Write.Events = append(r.Write.Events, e)
 	n.submitLocal(r, func(c *Outcome) { done(&c.Answer) })
 }
@@ -46,14 +50,16 @@ func (n *Node) WriteAsync(stream string, expected int64, e messages.NewEvent, do
 func (n *Node) DeleteAsync(stream string, expected int64, done func(*messages.AppendCompleted)) {
 	r := n.NewRequest()
 	r.Command = messages.DeleteStream
-	r.Write.Stream, r.Write.Expected = stream, expected
+	r.Write.Stream = stream
+	r.Write.Expected = expected
 	n.submitLocal(r, func(c *Outcome) { done(&c.Answer) })
 }
 
 // submitLocal submits a request that must run on this node, so a follower rejects it instead of forwarding it. The
 // writer's goroutine calls done with the outcome, so done must not block.
 func (n *Node) submitLocal(r *Request, done func(*Outcome)) {
-	r.Requester, r.local = &callback{done}, true
+	r.Requester = &callback{done}
+	r.local = true
 	n.Submit(r)
 }
 

@@ -142,6 +142,7 @@ func (w *writer) renumber(r *store.Record, number int64) error {
 		return err
 	}
 	e.Number = number
-	r.Number, r.Encoded = number, w.arena.encode(&e)
+	r.Number = number
+	r.Encoded = w.arena.encode(&e)
 	return nil
 }

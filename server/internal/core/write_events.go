@@ -66,7 +66,7 @@ func (d *Rules) fits(e *messages.NewEvent) bool {
 	return size <= maxEventSize
 }
 
-// result is the result of checking a write's expected version and event IDs against the log.
+// checkResult is the outcome of checking a write's expected version and event IDs against the log.
 type checkResult uint8
 
 const (
@@ -155,7 +155,8 @@ func (w *writer) decideAny(d *decision, stream string, events []messages.NewEven
 		if i == 0 {
 			d.first = location.Number
 		}
-		d.last, d.newest = location.Number, max(d.newest, location.Number)
+		d.last = location.Number
+		d.newest = max(d.newest, location.Number)
 	}
 
 	same, err := w.hasUncachedEvents(stream, d.last+1, d.info.Last, events)
@@ -218,7 +219,8 @@ func (w *writer) decideStale(d *decision, stream string, expected int64, events 
 	}
 
 	d.result = idempotent
-	d.first, d.last = expected+1, expected+int64(len(events))
+	d.first = expected + 1
+	d.last = expected + int64(len(events))
 	return nil
 }
 
@@ -257,7 +259,9 @@ func (d *decision) acceptDeleted(expected int64) {
 	switch {
 	case d.result == streamDeleted && d.info.Deleted:
 		if expected == ExpectAny || expected == ExpectNoStream || expected == messages.DeletedNumber {
-			d.result, d.info.Last, d.info.softDeleted = accepted, messages.DeletedNumber, false
+			d.result = accepted
+			d.info.Last = messages.DeletedNumber
+			d.info.softDeleted = false
 		}
 	case d.info.softDeleted && expected == ExpectNoStream:
 		d.result = accepted // the empty append still reopens the stream
@@ -337,19 +341,27 @@ func (w *writer) repeatedWrite(rules *Rules, stream string, d *decision) (messag
 // completed returns the reply to a successful write.
 func completed(first, last, position int64) messages.AppendCompleted {
 	return messages.AppendCompleted{
-		First: first, Last: last,
-		HasPosition: true, Prepare: position, Commit: position,
-		HasCurrent: true,
+		First:       first,
+		Last:        last,
+		HasPosition: true,
+		Prepare:     position,
+		Commit:      position,
+		HasCurrent:  true,
 	}
 }
 
 // RefusedWrite returns the reply to a failed write. current is the last event number of the stream.
 func RefusedWrite(result messages.OperationResult, current int64) messages.AppendCompleted {
 	return messages.AppendCompleted{
-		Result: result, Message: rejectionMessage(result),
-		First: messages.FailedNumber, Last: messages.FailedNumber,
-		HasPosition: true, Prepare: messages.FailedNumber, Commit: 0,
-		HasCurrent: true, CurrentVersion: current,
+		Result:         result,
+		Message:        rejectionMessage(result),
+		First:          messages.FailedNumber,
+		Last:           messages.FailedNumber,
+		HasPosition:    true,
+		Prepare:        messages.FailedNumber,
+		Commit:         0,
+		HasCurrent:     true,
+		CurrentVersion: current,
 	}
 }
 

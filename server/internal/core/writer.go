@@ -190,7 +190,8 @@ func (w *writer) run() {
 		for rest := taken; len(rest) > 0; {
 			batch := w.untilLarge(rest[:min(len(rest), maxBatch)])
 			rest = rest[len(batch):]
-			if batch = w.postponeConflicting(batch); len(batch) > 0 {
+			batch = w.postponeConflicting(batch)
+			if len(batch) > 0 {
 				w.commit(batch)
 			}
 			if len(rest) > 0 && w.isLarge(rest[0]) {
@@ -248,7 +249,8 @@ func (w *writer) stageAndCommit(batch []*Request) error {
 
 // stageAll starts a new batch, validates each request in order, and stages the events of the accepted requests.
 func (w *writer) stageAll(batch []*Request) error {
-	if w.beginBatch(); w.fatal != nil {
+	w.beginBatch()
+	if w.fatal != nil {
 		return w.fatal
 	}
 
@@ -382,11 +384,25 @@ func (w *writer) record(stream string, number int64, e *messages.NewEvent, now t
 
 	// As in EventStoreDB, the metadata gets the content type of the data, and missing metadata reads back as empty.
 	event := messages.EventRecord{
-		Stream: stream, Number: number, ID: e.ID, Type: e.Type, ContentType: contentType, MetadataType: contentType,
-		Data: e.Data, Metadata: e.Metadata, Created: ticks, CreatedEpoch: now.UnixMilli(),
+		Stream:       stream,
+		Number:       number,
+		ID:           e.ID,
+		Type:         e.Type,
+		ContentType:  contentType,
+		MetadataType: contentType,
+		Data:         e.Data,
+		Metadata:     e.Metadata,
+		Created:      ticks,
+		CreatedEpoch: now.UnixMilli(),
 	}
 	return store.Record{
-		Stream: stream, Number: number, ID: e.ID, Type: e.Type, Commit: w.end, Prepare: w.end, Created: ticks,
+		Stream:  stream,
+		Number:  number,
+		ID:      e.ID,
+		Type:    e.Type,
+		Commit:  w.end,
+		Prepare: w.end,
+		Created: ticks,
 		Encoded: w.arena.encode(&event),
 	}
 }
