@@ -91,7 +91,7 @@ func ParseLink(data []byte) (number int64, stream string, ok bool) {
 func EventData(encoded []byte) []byte { return wire.FindText(encoded, 7) }
 
 // EventForSubscription returns an event as a subscriber receives it. It takes the same arguments as EventFor. From 5.0
-// on, a subscription delivers any event of type "$>" as a link, even if its data is malformed.
+// on, a subscription that resolves links treats any event of type "$>" as a link, even if its data is malformed.
 func (v View) EventForSubscription(r *store.Record, follow, narrow bool) (Resolved, error) {
 	out, err := v.EventFor(r, follow, narrow)
 	if follow && r.Type == TypeLink && out.Link == nil && v.dialect.Generation >= Generation50 {

@@ -50,7 +50,7 @@ type Config struct {
 }
 
 // Events holds the node's callbacks. They run on the writer's goroutine unless their comment says otherwise. First is
-// always required, and a cluster node also needs BecameLeader and LostLeadership.
+// always required, and a cluster node also needs BecameLeader and LostLeadership. BeforeScavenge may be nil.
 type Events struct {
 	// First returns the first events of a new log.
 	First func() []FirstEvent

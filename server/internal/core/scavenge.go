@@ -52,8 +52,8 @@ func (n *Node) StartScavenge(by *access.User) {
 	n.submitLocal(r, func(*Outcome) {})
 }
 
-// startScavenge handles a scavenge request by registering a new run and staging its start event. From 5.0 on, the
-// client gets its reply when the run starts. Older versions reply when it finishes.
+// startScavenge handles a scavenge request by registering a new run and staging its start event. From 5.0 on, or if
+// the request asks for it, the client gets its reply when the run starts. Otherwise, the reply comes when it finishes.
 func (w *writer) startScavenge(r *Request) error {
 	replyAtStart := r.replyAtStart || w.node.Dialect.Generation >= Generation50
 
@@ -155,7 +155,7 @@ func (s *scavenge) isObsolete(r *store.Record) (bool, error) {
 	case r.Kind == store.Void || r.Kind == store.Blank:
 		return true, nil
 	case r.Kind == store.Pending || r.Number == store.DeletedNumber:
-		// The records of a transaction must stay, because positions inside its commit refer to them.
+		// A transaction's Pending records must stay, because positions inside its commit refer to them.
 		return false, nil
 	}
 

@@ -140,8 +140,9 @@ func (w *writer) decide(rules *Rules, stream string, expected int64, events []me
 // write could evict the IDs of all other recent writes. The remaining IDs are looked up in the log.
 const maxCachedIDs = 1000
 
-// decideAny checks for duplicates in a write that has no exact expected version. It uses the cache of recent event IDs.
-// The write is new if its first event is not in the stream, a retry if all of its events are, and a conflict otherwise.
+// decideAny checks for duplicates in a write that has no exact expected version. The write counts as new unless the
+// cache of recent event IDs has its first event in this stream. If the cache does, the write is a retry if all of its
+// events are in the stream, and a conflict otherwise.
 func (w *writer) decideAny(d *decision, stream string, events []messages.NewEvent) error {
 	for i := range events[:min(len(events), maxCachedIDs)] {
 		location, known := w.ids.Find(events[i].ID)
@@ -245,8 +246,8 @@ func (w *writer) append(r *Request) error {
 		return err
 	}
 
-	// 26.0.3 changed how empty appends are checked. It also added the AppendRecords call, so that identifies the
-	// version.
+	// 26.0.3 changed how empty appends are checked. We recognize that version by the AppendRecords call, which it
+	// also added.
 	if rules := w.node.Dialect; len(r.Write.Events) == 0 && rules.Kurrent && !rules.NoAppendRecords {
 		d.acceptDeleted(r.Write.Expected)
 	}

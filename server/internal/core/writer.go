@@ -71,7 +71,7 @@ type Request struct {
 	Body  []byte          // the memory that Write refers to
 	Hard  bool            // for a delete: it is a hard delete
 	GRPC  bool            // it came over gRPC
-	links *LinkBatch      // links written by a projection; if set, the fields above are unused
+	links *LinkBatch      // links written by a projection; set instead of Write
 	local bool            // a follower must reject the request instead of forwarding it
 
 	several      *Several // set instead of Write for a multi-stream append
@@ -111,7 +111,7 @@ func newWriter(s *Node, newID func() uuid.UUID) *writer {
 // NewRequest returns an empty request from a pool. The caller must pass it to Submit or Release.
 func (n *Node) NewRequest() *Request { return n.writer.pool.Get().(*Request) }
 
-// Release returns a request that was not submitted to the pool.
+// Release returns a request to the pool. Call it only for a request that was not submitted.
 func (n *Node) Release(r *Request) { n.writer.release(r) }
 
 // Submit queues requests for the writer. The queue is unbounded, so each session must limit its own requests.
