@@ -17,7 +17,7 @@
 // A message is an event on its way to a consumer. Its states are:
 //
 //	buffered     queued in stream order
-//	retrying     queued for redelivery, in the order of the numbers of its subjects, ahead of all buffered messages
+//	retrying     queued for redelivery, sorted by event number (see Rules.ReplaysLast), ahead of all buffered messages
 //	outstanding  delivered to a consumer, where it occupies a slot, or fetched over HTTP
 //	parking      being written to the parked stream
 //

@@ -9,16 +9,16 @@ import (
 	"github.com/goeventstore/eventstore/server/internal/store"
 )
 
-// Event is an event of the stream of a group, or of its parked stream. Links were resolved when it was read.
+// Event is an event that was read from a group's stream or from its parked stream. Links are resolved at read time.
 type Event struct {
-	Record   *store.Record // the original event, which acks name; it may be a link
-	Target   *store.Record // the target of the link, nil if there is none
-	Place    *Place        // nil unless a group on $all has offered it to a consumer
+	Record   *store.Record // the event as stored, possibly a link; acks refer to its ID
+	Target   *store.Record // the event that the link points to, nil if there is none
+	Place    *Place        // set when a group on $all first offers the event to a consumer; otherwise nil
 	Followed bool          // Record is a link, and was resolved
-	Replayed bool          // it comes from the parked stream
+	Replayed bool          // the event was read from the parked stream
 }
 
-// Number returns the number of the event in the stream that it was read from, or the number of its Place.
+// Number returns the event's number in the stream that it was read from, or the number that a group on $all gave it.
 func (e *Event) Number() int64 {
 	if e.Place != nil {
 		return e.Place.Number
@@ -34,8 +34,8 @@ func (e *Event) Subject() *store.Record {
 	return e.Record
 }
 
-// Resolved returns the event as a client with resolved links gets it: the event, nil if a link has no target, and the
-// link, nil if there is none.
+// Resolved returns the event and the link that a client receives. event is nil for a resolved link without a target,
+// and link is nil if no link was resolved.
 func (e *Event) Resolved() (event, link *store.Record) {
 	if e.Followed {
 		return e.Target, e.Record
@@ -52,38 +52,42 @@ func (e *Event) size() int {
 	return n
 }
 
-// Message is an event that was sent to a consumer or taken by HTTP.
+// Message is an event that was delivered to a consumer or fetched over HTTP, along with its delivery state.
 type Message struct {
 	Event
 	Retries int
 
-	consumer    *Consumer // the consumer whose slot it uses; nil if it was taken by HTTP or its slot is free again
+	consumer    *Consumer // whose slot the message occupies; nil if it was fetched over HTTP or the slot was freed
 	outstanding bool
 	parking     bool
-	reason      string // why it is parked
-	failures    int    // how often parking has failed
+	reason      string // why the message is being parked
+	failures    int    // how many writes to the parked stream have been attempted
 	sent        time.Time
 	expires     time.Time
-	sameID      *Message // another message with the same id that was sent later
-	heapIndex   int      // its index in the heap of table, from 1 on
+	sameID      *Message // the next delivered message that has the same event ID
+	heapIndex   int      // 1-based index in the table's min-heap; 0 if the message is not in the heap
 	expiring    linked.Link[Message]
 }
 
 // Reason returns why the message is parked.
 func (m *Message) Reason() string { return m.reason }
 
-// table has the messages that are outstanding, parking, or use a slot.
+// table keeps track of delivered messages, so that the group can match acks, detect timeouts and compute its
+// checkpoint.
 type table struct {
-	byID     map[uuid.UUID]*Message // the message that was sent first; others with the same id are its twins
-	size     int                    // the number of outstanding messages
-	lowest   []*Message             // a heap by number of messages that are outstanding, parking or retrying; replayed ones are not in it
-	expiring linked.List[Message]   // the messages that time out, in the order in which they were sent
+	// byID finds the message for an ack. Event IDs can repeat, so each entry is the head of a list in delivery order.
+	byID map[uuid.UUID]*Message
+	size int // how many messages are outstanding
+	// lowest is a min-heap of the unfinished messages by event number. The checkpoint must stay below its root.
+	lowest   []*Message
+	expiring linked.List[Message] // the outstanding messages that have a timeout, in delivery order
 }
 
-// add adds an outstanding message.
+// add records that m was delivered and now awaits an ack. With a timeout of 0, the message never expires.
 func (t *table) add(m *Message, timeout time.Duration, now time.Time) {
 	m.outstanding, m.sent = true, now
 	t.size++
+
 	if t.byID == nil {
 		t.byID = make(map[uuid.UUID]*Message)
 	}
@@ -95,6 +99,7 @@ func (t *table) add(m *Message, timeout time.Duration, now time.Time) {
 		}
 		known.sameID = m
 	}
+
 	t.track(m)
 	if timeout != 0 {
 		m.expires = now.Add(timeout)
@@ -102,8 +107,8 @@ func (t *table) add(m *Message, timeout time.Duration, now time.Time) {
 	}
 }
 
-// find returns the message that an ack or nak of a consumer means: the one in a slot of this consumer, else the first
-// outstanding one.
+// find returns the message that a consumer's ack or nack refers to, or nil. If several messages share the event ID, it
+// prefers a message delivered to that consumer, and otherwise returns the oldest outstanding message.
 func (t *table) find(id uuid.UUID, of ID) *Message {
 	var found *Message
 	for m := t.byID[id]; m != nil; m = m.sameID {
@@ -117,7 +122,7 @@ func (t *table) find(id uuid.UUID, of ID) *Message {
 	return found
 }
 
-// endOutstanding says that a message is not outstanding any more.
+// endOutstanding records that m no longer awaits an ack, and cancels its timeout.
 func (t *table) endOutstanding(m *Message) {
 	if !m.outstanding {
 		return
@@ -127,18 +132,21 @@ func (t *table) endOutstanding(m *Message) {
 	t.expiring.Remove(&m.expiring)
 }
 
-// forget removes a message that is neither outstanding nor parking. Its id stays while it uses a slot.
+// forget removes a finished message from the table, so that the checkpoint can move past it. It does nothing while the
+// message still awaits an ack or is being parked.
 func (t *table) forget(m *Message) {
 	if m.outstanding || m.parking {
 		return
 	}
 	t.pull(m)
+
+	// While the message occupies a consumer's slot, that consumer's ack must still be able to find it.
 	if m.consumer == nil {
 		t.removeID(m)
 	}
 }
 
-// removeID removes the id of a message.
+// removeID removes m from the index by event ID, so that acks no longer find it.
 func (t *table) removeID(m *Message) {
 	first := t.byID[m.Record.ID]
 	switch {
@@ -157,9 +165,8 @@ func (t *table) removeID(m *Message) {
 	m.sameID = nil
 }
 
-// The heap. A message has its index plus one in place, and 0 if it is not in the heap.
-
-// track adds a message to the heap, so that the checkpoint stays below it.
+// track adds m to the heap of unfinished messages, which keeps the checkpoint from moving past it. Messages replayed
+// from the parked stream are ignored, because they do not affect the checkpoint.
 func (t *table) track(m *Message) {
 	if m.Replayed || m.heapIndex != 0 {
 		return
@@ -169,16 +176,19 @@ func (t *table) track(m *Message) {
 	t.up(m.heapIndex)
 }
 
+// pull removes m from the heap of unfinished messages, if it is there.
 func (t *table) pull(m *Message) {
 	i := m.heapIndex
 	if i == 0 {
 		return
 	}
+
 	n := len(t.lowest)
 	t.swap(i, n)
 	t.lowest[n-1] = nil
 	t.lowest = t.lowest[:n-1]
 	m.heapIndex = 0
+
 	if i < n {
 		t.down(i)
 		t.up(i)

@@ -12,24 +12,24 @@ import (
 	"github.com/goeventstore/eventstore/server/internal/store"
 )
 
-// ID is the correlation id of a consumer.
+// ID identifies a consumer by the correlation ID of its subscription.
 type ID [16]byte
 
-// Outputs does what a group decides. It must not call the group.
+// Outputs performs the writes that a group asks for. Its methods must not call back into the group.
 type Outputs interface {
-	// Park writes a message to the parked stream. Group.Parked has to be called with the result.
+	// Park writes a message to the parked stream. The result must be reported to Group.Parked.
 	Park(m *Message)
-	// Checkpoint writes a checkpoint. Group.CheckpointWritten has to be called at the end. There is one at a time.
-	// A group on $all stores the position, and any other group the number.
+	// Checkpoint stores the group's progress: the position for a group on $all, and the number for any other group. The
+	// group starts no further checkpoint until Group.CheckpointWritten is called.
 	Checkpoint(number int64, at store.Position)
-	// Replayed hides the parked messages before a number, because they were replayed.
+	// Replayed truncates the parked stream before the given number, because those messages have been replayed.
 	Replayed(before int64)
 }
 
-// Receiver gets the messages of a consumer. It must not call the group.
+// Receiver passes messages on to a consumer. Its methods must not call back into the group.
 type Receiver interface {
 	Deliver(e *Event, retries int)
-	// Drop says that the consumer gets no more messages.
+	// Drop is called when the consumer has been removed from the group.
 	Drop()
 }
 
@@ -37,25 +37,25 @@ type Receiver interface {
 type Consumer struct {
 	ID       ID
 	User     string // "" for an anonymous user
-	From     string // its address
+	From     string // the client's address
 	Name     string // the name that the client has given its connection
-	GRPC     bool   // the newest Rules apply to its messages in each dialect
-	Window   int    // how many messages it may have at once
+	GRPC     bool   // the client uses gRPC, so the newest Rules apply to its messages in every dialect
+	Window   int    // the number of slots: how many unacknowledged messages the consumer may have
 	Receiver Receiver
 
-	slotsInUse int // the number of its slots in use
+	slotsInUse int
 	total      int64
 	lastTotal  int64
-	latencies  *latencies // nil without statistics
-	buckets    int        // its share, for the strategy Pinned
+	latencies  *latencies // nil unless the group collects extra statistics
+	buckets    int        // how many hash buckets the Pinned strategy has assigned to this consumer
 }
 
 func (c *Consumer) free() int { return c.Window - c.slotsInUse }
 
-// Action says what a nak wants.
+// Action is what a consumer wants done with the messages that it nacks.
 type Action int32
 
-// The actions of a nak. Stop does the same as Skip, and Unknown the same as Retry.
+// The actions of a nack. Stop is treated as Skip, and Unknown as Retry.
 const (
 	Unknown Action = iota
 	Park
@@ -64,32 +64,33 @@ const (
 	Stop
 )
 
-// Read is a page that a group wants.
+// Read describes a page of events that a group asks its owner to read.
 type Read struct {
-	Parked bool // from the parked stream, with links resolved
+	Parked bool // read the parked stream, and resolve its links
 	From   int64
-	Count  int // if it is not positive, the page is empty and the last one
+	Count  int // if not positive, the owner must answer with an empty last page
 }
 
-// parkAttempts is how often the group tries to write a message to the parked stream.
+// parkAttempts is how many times the group tries to write a message to the parked stream before discarding it.
 const parkAttempts = 6
 
-// Rules has the differences of newer versions.
+// Rules enables behavior that newer versions of EventStoreDB introduced.
 type Rules struct {
-	FreeSlots bool // an ack or nak frees the slot of its message, even that of another consumer: from 5.0 on
-	// ZeroTimeout: a message timeout of 0 ends at the next check, which is once a second, and not never: from 20.6 on.
+	// FreeSlots lets an ack or nack free a message's slot even if it comes from a different consumer. Since 5.0.
+	FreeSlots bool
+	// ZeroTimeout makes a message timeout of 0 expire at the next one-second tick instead of never. Since 20.6.
 	ZeroTimeout bool
-	// KeepCounts: messages of a lost consumer keep their number of retries, and may be parked: from 20.6 on.
+	// KeepCounts preserves the retry counts of a disconnected consumer's messages, so they may be parked. Since 20.6.
 	KeepCounts bool
-	// ReplaysLast: replayed messages are sent in the order of the parked stream, after retried ones, and not in the
-	// order of the events: from 21.10 on.
+	// ReplaysLast queues replayed messages behind retries, in the order in which they were parked, instead of sorting
+	// them by event number. Since 21.10.
 	ReplaysLast bool
 }
 
-// newestRules are the rules of the versions that have groups on $all.
+// newestRules enables every rule, which matches the EventStoreDB versions that support groups on $all.
 var newestRules = Rules{FreeSlots: true, ZeroTimeout: true, KeepCounts: true, ReplaysLast: true}
 
-// rulesFor returns the rules for the messages of a consumer, which may be nil.
+// rulesFor returns the version-dependent rules that apply to messages delivered to c. c may be nil.
 func (g *Group) rulesFor(c *Consumer) Rules {
 	if c != nil && c.GRPC {
 		return newestRules
@@ -97,7 +98,7 @@ func (g *Group) rulesFor(c *Consumer) Rules {
 	return g.Rules
 }
 
-// Group is the state machine of a group. Its methods are the inputs. They must not be called at the same time.
+// Group is the state machine of a persistent subscription group. It is not safe for concurrent use.
 type Group struct {
 	Rules Rules // set before the group is used
 
@@ -109,21 +110,21 @@ type Group struct {
 	closed   bool
 
 	consumers []*Consumer // in the order in which they connected
-	free      int         // free slots of all consumers
+	free      int         // the total number of free slots across all consumers
 
 	live     bool
-	reading  bool  // a page is wanted
-	next     int64 // the number of its first event
+	reading  bool  // the group is waiting for its owner to read a page
+	next     int64 // the event number at which the next page starts; on $all, the next number to assign
 	retrying queue
 	buffer   queue
-	aside    recent
+	aside    recent // the newest live events, used to switch from history to live without a gap
 	table    table
 
 	replaying            bool
 	replayNext, replayTo int64
 
-	lastSent         int64 // the highest number that was sent, -1 if there is none
-	checkpoint       int64 // the last one that was written, -1 if there is none
+	lastSent         int64 // the highest event number delivered so far, or -1
+	checkpoint       int64 // the last checkpoint that this group submitted for writing, or -1
 	checkpointAt     time.Time
 	writing          bool // a checkpoint is being written
 	lastKnown        int64
@@ -131,7 +132,7 @@ type Group struct {
 	lastStats        time.Time
 }
 
-// New returns a group that continues after a checkpoint, or begins as its settings say if checkpoint is nil.
+// New returns a group that resumes after checkpoint. If checkpoint is nil, it starts at settings.StartFrom.
 func New(settings Settings, checkpoint *int64, out Outputs, now func() time.Time) *Group {
 	g := &Group{
 		settings: settings, out: out, now: now, strategy: newStrategy(settings.Strategy),
@@ -139,10 +140,12 @@ func New(settings Settings, checkpoint *int64, out Outputs, now func() time.Time
 		aside:    recent{limit: min(int(settings.LiveBuffer), maxBuffer)},
 		lastSent: -1, checkpoint: -1, lastKnown: -1, lastStats: now(),
 	}
+
 	if checkpoint != nil {
 		g.live = *checkpoint == math.MaxInt64 // the stream was deleted, and has no more events
 		g.next = *checkpoint + 1
 	}
+
 	g.read()
 	return g
 }
@@ -150,8 +153,8 @@ func New(settings Settings, checkpoint *int64, out Outputs, now func() time.Time
 // Settings returns the settings of the group.
 func (g *Group) Settings() *Settings { return &g.settings }
 
-// Wants returns the next page to read, and false if there is none. Call Live for all events that are committed before
-// the page is read.
+// Wants returns the page that the group needs next, or false if it needs none. Before reading the page, the owner must
+// pass all events committed so far to Live.
 func (g *Group) Wants() (Read, bool) {
 	switch {
 	case g.reading:
@@ -166,7 +169,7 @@ func (g *Group) Wants() (Read, bool) {
 	return Read{}, false
 }
 
-// read asks for a page if there is room for one.
+// read requests the next page of history if the group is behind and the buffer has space for more than a batch.
 func (g *Group) read() {
 	room := g.settings.buffer() - g.retrying.len() - g.buffer.len()
 	if !g.live && room > g.settings.batch() {
@@ -174,28 +177,31 @@ func (g *Group) read() {
 	}
 }
 
-// Page adds the events of a page that the group wanted. next is the number after them, and end says that it is the last
-// page.
+// Page hands the group the page that it asked for. next is the event number at which the following page starts, and end
+// reports whether this page reached the end of the stream.
 func (g *Group) Page(events []Event, next int64, end bool) {
 	g.reading = false
 	for i := range events {
 		g.known(events[i].Number())
 		g.addRead(&events[i])
 	}
+
 	switch {
-	case next == g.next: // without progress, it is the last page too
+	case next == g.next: // a page that makes no progress counts as the last page
 		end = true
-	case next > g.next, !end: // after the largest number, the next one is lower
+	case next > g.next, !end: // next wraps around after the largest event number, so a last page cannot lower g.next
 		g.next = next
 	}
 	if end && !g.live {
 		g.catchUp(g.next)
 	}
+
 	g.read()
 	g.push()
 }
 
-// addRead adds an event of a page, unless Live has added it before.
+// addRead buffers an event from a page of history. Once the page reaches events that have already arrived live, the
+// group switches to those live events and ignores the rest of the page, to avoid duplicates.
 func (g *Group) addRead(e *Event) {
 	switch {
 	case g.live:
@@ -206,7 +212,8 @@ func (g *Group) addRead(e *Event) {
 	}
 }
 
-// catchUp makes the group live. It adds the live events that were kept aside, from a number on.
+// catchUp switches the group from reading history to following live events. Live events that arrived in the meantime
+// are queued for delivery, starting at the event number from.
 func (g *Group) catchUp(from int64) {
 	for ; g.aside.n > 0; g.aside.drop() {
 		if e := g.aside.at(0); e.Number() >= from {
@@ -216,42 +223,46 @@ func (g *Group) catchUp(from int64) {
 	g.live = true
 }
 
-// Live adds an event that was just committed.
+// Live hands the group an event that was just committed.
 func (g *Group) Live(e Event) {
 	if e.Number() < g.settings.StartFrom {
 		return
 	}
+
 	g.known(e.Number())
 	if g.live {
 		if g.buffer.len() < g.settings.buffer() {
 			g.buffer.add(item{Event: e})
 		} else {
-			g.live, g.next = false, e.Number()
+			g.live, g.next = false, e.Number() // the buffer is full, so read this event from history later
 		}
 	}
+
 	g.aside.add(e)
 	g.push()
 }
 
 func (g *Group) known(number int64) { g.lastKnown = max(g.lastKnown, number) }
 
-// Full reports whether the group has as many consumers as it may have.
+// Full reports whether the group has reached its limit of consumers.
 func (g *Group) Full() bool {
 	limit := int(g.settings.MaxConsumers)
 	return len(g.consumers) >= maxConsumers || (limit != 0 && len(g.consumers) >= limit)
 }
 
-// Connect adds a consumer. It returns false if there is one with the same id.
+// Connect adds a consumer. It returns false if a consumer with the same ID is already connected.
 func (g *Group) Connect(c *Consumer) bool {
 	if g.consumer(c.ID) != nil {
 		return false
 	}
+
 	if g.settings.Statistics {
 		c.latencies = new(latencies)
 	}
 	g.consumers = append(g.consumers, c)
 	g.free += c.Window
 	g.strategy.add(c)
+
 	g.push()
 	return true
 }
@@ -265,10 +276,10 @@ func (g *Group) consumer(id ID) *Consumer {
 	return nil
 }
 
-// Unsubscribe removes a consumer that has asked for it. Other consumers get its messages.
+// Unsubscribe removes a consumer at its own request. Its messages are redelivered to other consumers.
 func (g *Group) Unsubscribe(c *Consumer) { g.remove([]*Consumer{c}, true) }
 
-// Disconnect removes consumers whose connection is lost. Other consumers get their messages.
+// Disconnect removes consumers that have lost their connection. Their messages are retried or parked.
 func (g *Group) Disconnect(gone ...*Consumer) { g.remove(gone, false) }
 
 func (g *Group) remove(gone []*Consumer, unsubscribed bool) {
@@ -278,6 +289,7 @@ func (g *Group) remove(gone []*Consumer, unsubscribed bool) {
 		if i < 0 {
 			continue
 		}
+
 		g.consumers = slices.Delete(g.consumers, i, i+1)
 		g.strategy.remove(c)
 		for _, m := range g.table.byID {
@@ -290,6 +302,7 @@ func (g *Group) remove(gone []*Consumer, unsubscribed bool) {
 		g.free -= c.free()
 		c.Receiver.Drop()
 	}
+
 	slices.SortStableFunc(lost, func(a, b *Message) int {
 		return cmp.Or(cmp.Compare(a.Number(), b.Number()), cmp.Compare(b2i(a.Replayed), b2i(b.Replayed)), a.sent.Compare(b.sent))
 	})
@@ -300,15 +313,17 @@ func (g *Group) remove(gone []*Consumer, unsubscribed bool) {
 		if m.parking {
 			continue
 		}
+
 		switch {
 		case !rules.KeepCounts:
-			g.retry(m, 1) // version 4.1 forgets the number of retries
+			g.retry(m, 1) // older versions, such as 4.1, reset the retry count here, so we do too
 		case unsubscribed:
-			g.retry(m, m.Retries+1) // even if it was the last one
+			g.retry(m, m.Retries+1) // unsubscribing never parks a message, even at the retry limit
 		default:
 			g.retryOrPark(m)
 		}
 	}
+
 	g.push()
 }
 
@@ -328,7 +343,7 @@ func (g *Group) Close() {
 	g.reading, g.replaying, g.live, g.closed = false, false, true, true
 }
 
-// Ack finishes messages of a consumer. Unknown ids are ignored.
+// Ack finishes the messages that a consumer has acknowledged. Unknown IDs are ignored.
 func (g *Group) Ack(of ID, ids []uuid.UUID) {
 	for _, id := range ids {
 		if m := g.table.find(id, of); m != nil {
@@ -338,7 +353,7 @@ func (g *Group) Ack(of ID, ids []uuid.UUID) {
 	g.afterAck()
 }
 
-// Nak does with messages of a consumer what action says.
+// Nak retries, parks or skips the messages that a consumer has rejected, depending on action.
 func (g *Group) Nak(of ID, ids []uuid.UUID, action Action, text string) {
 	for _, id := range ids {
 		m := g.table.find(id, of)
@@ -357,43 +372,47 @@ func (g *Group) Nak(of ID, ids []uuid.UUID, action Action, text string) {
 	g.afterAck()
 }
 
-// afterAck is called after each ack and nak.
+// afterAck lets the group advance after an ack or nack: it writes a checkpoint if one is due, requests more events, and
+// fills the free slots.
 func (g *Group) afterAck() {
 	g.checkpointIfDue(false)
 	g.read()
 	g.push()
 }
 
-// finish removes a message. Its slot becomes free if it belongs to this consumer.
+// finish marks m as done, because a consumer has acked or skipped it.
 func (g *Group) finish(m *Message, of ID) {
 	g.releaseTo(m, of)
 	g.table.endOutstanding(m)
 	g.table.forget(m)
 }
 
-// releaseTo frees the slot of a message if it belongs to this consumer, or if the rules allow it for any consumer.
+// releaseTo frees the slot that m occupies, in response to an ack or nack. Before EventStoreDB 5.0, only the consumer
+// that received the message can free its slot, so we check the sender when emulating those versions.
 func (g *Group) releaseTo(m *Message, of ID) {
 	if m.consumer != nil && (m.consumer.ID == of || g.rulesFor(m.consumer).FreeSlots) {
 		g.release(m)
 	}
 }
 
-// release frees the slot of a message.
+// release frees the consumer slot that m occupies, if any, so that the consumer can receive another message.
 func (g *Group) release(m *Message) {
 	c := m.consumer
 	if c == nil {
 		return
 	}
+
 	if c.latencies != nil {
 		c.latencies.add(g.now().Sub(m.sent))
 	}
+
 	m.consumer = nil
 	c.slotsInUse--
 	g.free++
 	g.strategy.freed(c, &m.Event)
 }
 
-// retryOrPark sends an outstanding message again, or parks it after the last retry.
+// retryOrPark queues a failed message for redelivery, or parks it if it has reached the retry limit.
 func (g *Group) retryOrPark(m *Message) {
 	if m.Retries >= int(g.settings.MaxRetries) {
 		g.park(m, fmt.Sprintf("Reached retry count of %d", g.settings.MaxRetries))
@@ -403,7 +422,7 @@ func (g *Group) retryOrPark(m *Message) {
 	g.retry(m, m.Retries+1)
 }
 
-// retry sends a message again when a consumer has room.
+// retry queues m for redelivery with the given retry count.
 func (g *Group) retry(m *Message, retries int) {
 	g.table.endOutstanding(m)
 	g.table.removeID(m)
@@ -419,53 +438,63 @@ func (g *Group) insertRetry(it item) {
 	}
 }
 
-// park writes a message to the parked stream. It keeps its slot until then, unless it is freed by an ack or nak.
+// park starts writing m to the parked stream. The message occupies its consumer's slot until the write completes,
+// unless an ack or nack frees the slot earlier.
 func (g *Group) park(m *Message, reason string) {
 	m.reason, m.parking = reason, true
 	g.table.endOutstanding(m)
 	g.out.Park(m)
 }
 
-// Parked says whether a message was written to the parked stream.
+// Parked reports the result of Outputs.Park. A failed write is retried, up to parkAttempts attempts in total.
 func (g *Group) Parked(m *Message, written bool) {
 	if m.failures++; !written && m.failures < parkAttempts {
 		g.out.Park(m)
 		return
 	}
+
 	m.parking = false
 	g.release(m)
 	g.table.forget(m)
+
 	g.checkpointIfDue(false)
 	g.push()
 }
 
-// Tick has to be called once a second.
+// Tick handles message timeouts and timed checkpoints. The owner must call it once a second.
 func (g *Group) Tick() {
 	now := g.now()
 	for m := g.table.expiring.First(); m != nil && !m.expires.After(now); m = g.table.expiring.First() {
 		g.retryOrPark(m)
 	}
+
 	g.push()
 	g.checkpointIfDue(true)
+
+	// Acks normally trigger the next read, but an idle group gets no acks. EventStoreDB stalls forever in this case. We
+	// request the page here instead.
 	if g.table.size == 0 && g.retrying.len() == 0 && g.buffer.len() == 0 {
-		g.read() // no ack will come to trigger a read; a real server waits for ever here
+		g.read()
 	}
 }
 
-// push sends messages to consumers with free slots.
+// push delivers queued messages to the consumers that have free slots. Retries go first.
 func (g *Group) push() {
 	_ = g.retrying.offer(g.send) && g.buffer.offer(g.send)
 }
 
+// send tries to deliver a queued event to the consumer that the group's strategy chooses.
 func (g *Group) send(it *item) outcome {
 	if g.free <= 0 || g.table.size >= MaxInFlight {
 		return noRoom
 	}
+
 	g.place(&it.Event)
 	c := g.strategy.choose(&it.Event)
 	if c == nil {
 		return skipped
 	}
+
 	m := g.start(it, c)
 	c.slotsInUse++
 	c.total++
@@ -474,18 +503,20 @@ func (g *Group) send(it *item) outcome {
 	return sent
 }
 
-// start makes an item an outstanding message, in a slot of a consumer or, for nil, without a slot.
+// start turns a queued event into a message that awaits an ack from c. c is nil if the message is fetched over HTTP.
 func (g *Group) start(it *item, c *Consumer) *Message {
 	m := it.again
 	if m == nil {
 		m = &Message{Event: it.Event}
 	}
 	m.Retries, m.consumer = it.retries, c
+
 	timeout := milliseconds(g.settings.MessageTimeout)
 	if timeout == 0 && g.rulesFor(c).ZeroTimeout {
-		timeout = 1 // the shortest time
+		timeout = 1 // one nanosecond, so the message expires at the next tick
 	}
 	g.table.add(m, timeout, g.now())
+
 	g.total++
 	if !m.Replayed {
 		g.lastSent = max(g.lastSent, m.Number())
@@ -493,8 +524,8 @@ func (g *Group) start(it *item, c *Consumer) *Message {
 	return m
 }
 
-// Take returns up to n messages for a caller that is not a consumer. They use no slots. There are fewer if they have
-// more than bytes together, but at least one if any is waiting.
+// Take returns up to n messages for a client that polls over HTTP. The messages occupy no consumer's slots. Their total
+// size is limited to bytes, except that the first message may be of any size.
 func (g *Group) Take(n, bytes int) (taken []Taken) {
 	take := func(it *item) outcome {
 		if len(taken) == n || g.table.size >= MaxInFlight {
@@ -503,15 +534,17 @@ func (g *Group) Take(n, bytes int) (taken []Taken) {
 		if bytes -= it.size(); bytes < 0 && len(taken) > 0 {
 			return noRoom
 		}
+
 		m := g.start(it, nil)
 		taken = append(taken, Taken{m.Event, m.Retries})
 		return sent
 	}
+
 	_ = g.retrying.offer(take) && g.buffer.offer(take)
 	return taken
 }
 
-// Replay sends the parked messages before a number again.
+// Replay starts redelivering the parked messages numbered below before. It does nothing during another replay.
 func (g *Group) Replay(before int64) {
 	if g.replaying || before <= 0 {
 		return
@@ -519,11 +552,12 @@ func (g *Group) Replay(before int64) {
 	g.replaying, g.replayNext, g.replayTo = true, 0, before
 }
 
-// ParkedPage adds the events of a page of the parked stream that the group wanted.
+// ParkedPage hands the group the page of the parked stream that it asked for.
 func (g *Group) ParkedPage(events []Event, next int64, end bool) {
 	if !g.replaying {
 		return
 	}
+
 	for i := range events {
 		if events[i].Number() >= g.replayTo {
 			break
@@ -531,10 +565,12 @@ func (g *Group) ParkedPage(events []Event, next int64, end bool) {
 		g.insertRetry(item{Event: events[i]})
 	}
 	g.push()
+
 	if !end && next > g.replayNext && next < g.replayTo {
 		g.replayNext = next
 		return
 	}
+
 	g.replaying = false
 	done := g.replayTo
 	if next >= 0 {
@@ -543,21 +579,24 @@ func (g *Group) ParkedPage(events []Event, next int64, end bool) {
 	g.out.Replayed(done)
 }
 
-// checkpointIfDue writes a checkpoint if it is due.
+// checkpointIfDue writes a checkpoint once CheckpointMax messages have finished since the previous checkpoint. On a
+// clock tick, CheckpointMin messages are enough, provided that the checkpoint interval has elapsed.
 func (g *Group) checkpointIfDue(tick bool) {
 	number, at := g.finishedUpTo()
 	if number == -1 || g.writing || g.closed {
 		return
 	}
+
 	s, now := &g.settings, g.now()
 	ahead := number - g.checkpoint
-	// CheckpointAfter 0 means never by time. The first checkpoint does not wait for it.
+	// An interval of 0 disables timed checkpoints. The first checkpoint does not wait for the interval to elapse.
 	due := s.CheckpointAfter != 0 && (g.checkpointAt.IsZero() || now.Sub(g.checkpointAt) >= milliseconds(s.CheckpointAfter))
 	most := ahead >= int64(s.CheckpointMax)
 	byTime := due && tick && ahead >= int64(s.CheckpointMin)
 	if ahead <= 0 || (!most && !byTime) {
 		return
 	}
+
 	g.checkpointAt, g.checkpoint, g.writing = now, number, true
 	if g.log != nil {
 		g.log.checkpoint = at
@@ -565,26 +604,31 @@ func (g *Group) checkpointIfDue(tick bool) {
 	g.out.Checkpoint(number, at)
 }
 
-// finishedUpTo returns the highest number up to which all messages are finished, -1 if there is none. Only a group on
-// $all knows its position.
+// finishedUpTo returns how far the checkpoint may advance: the highest event number up to which all messages are
+// finished, or -1. A group on $all also returns the matching log position.
 func (g *Group) finishedUpTo() (int64, store.Position) {
 	if g.log != nil {
 		return g.finishedInLog()
 	}
+
 	lowest := int64(math.MaxInt64)
 	found := false
 	see := func(number int64) { lowest, found = min(lowest, number), true }
 	if len(g.table.lowest) > 0 {
 		see(g.table.number(1))
 	}
-	if g.buffer.len() > 0 && g.buffer.at(0).Number() <= g.lastSent { // its consumer had no room, and later events were sent
+
+	// An event stays in the buffer while its assigned consumer is busy, even though later events are delivered. The
+	// checkpoint must not move past that event.
+	if g.buffer.len() > 0 && g.buffer.at(0).Number() <= g.lastSent {
 		see(g.buffer.at(0).Number())
 	}
+
 	if !found {
 		return g.lastSent, NoPosition
 	}
 	return lowest - 1, NoPosition
 }
 
-// CheckpointWritten says that the last checkpoint was written or has failed.
+// CheckpointWritten reports that the write started by Outputs.Checkpoint has completed, successfully or not.
 func (g *Group) CheckpointWritten() { g.writing = false }

@@ -6,7 +6,7 @@ import (
 	"unicode/utf16"
 )
 
-// The constants of a real server's hash, a variant of xxHash.
+// These constants come from EventStoreDB's variant of the xxHash algorithm.
 const (
 	start  uint32 = 0x63c6942c // the seed 0xc58f1a7b plus the first prime
 	prime1 uint32 = 2654435761
@@ -16,8 +16,9 @@ const (
 	prime5 uint32 = 374761393
 )
 
-// hash returns the hash of a stream name on a real server, which hashes UTF-16.
+// hash hashes a stream name exactly as EventStoreDB does, so that the Pinned strategy picks the same buckets.
 func hash(name string) uint32 {
+	// EventStoreDB hashes the UTF-16 encoding of the name, so convert it first.
 	var room [256]byte
 	b := room[:0]
 	for _, r := range name {
@@ -28,15 +29,18 @@ func hash(name string) uint32 {
 			b = binary.LittleEndian.AppendUint16(b, uint16(r))
 		}
 	}
+
 	size := uint32(len(b))
 	if size < 16 {
 		return hashShort(b, size)
 	}
+
 	var lanes [4]uint32
 	lanes[0] = start
 	lanes[1] = lanes[0]*prime2 + size
 	lanes[2] = lanes[1] * prime3
 	lanes[3] = lanes[2] * prime4
+
 	word := func(b []byte, lane int) uint32 { return binary.LittleEndian.Uint32(b[4*lane:]) }
 	for rest := b; len(rest) > 16; rest = rest[16:] {
 		for i, turn := range [4]int{13, 11, 17, 19} {
@@ -50,6 +54,7 @@ func hash(name string) uint32 {
 	for i, turn := range [4]int{11, 17, 19, 13} {
 		lanes[i] = (lanes[i] + bits.RotateLeft32(lanes[i], turn)) * prime3
 	}
+
 	h := lanes[0] + bits.RotateLeft32(lanes[1], 3) + bits.RotateLeft32(lanes[2], 6) + bits.RotateLeft32(lanes[3], 9)
 	h ^= h >> 11
 	h += (prime4 + size) * prime1
@@ -71,6 +76,7 @@ func hashShort(b []byte, size uint32) uint32 {
 		index++
 		h *= prime1
 	}
+
 	h += size
 	h ^= h >> 15
 	h *= prime2

@@ -6,24 +6,25 @@ import (
 	"github.com/goeventstore/eventstore/server/internal/store"
 )
 
-// A group on $all numbers its messages when it first offers them to a consumer. The numbers start again with each new
-// Group, so its checkpoints are positions.
+// Events in $all have positions but no numbers, so a group on $all numbers each event when it first offers it to a
+// consumer. The numbering restarts with each new Group, which is why checkpoints are stored as positions.
 //
-// A group with a filter loses events exactly as on a real server, so that tests show it. An event that the filter leaves
-// out takes a number at once, so the checkpoint passes matches that still wait in the buffer. And a loaded group drops
-// the first match that it reads, because it assumes that this is the event of its checkpoint.
+// A filtered group deliberately loses events in the same two cases as EventStoreDB, so that users' tests reveal them:
+//   - An event that is filtered out is numbered at once, so the checkpoint can pass matches that are still buffered.
+//   - A reloaded group discards the first match of its first page, assuming that it is the checkpoint's own event.
 
-// LogSettings has what only a group on $all needs.
+// LogSettings holds the settings that apply only to a group on $all.
 type LogSettings struct {
-	Start   store.Position `json:"start"`             // of the first event, if there is no checkpoint
+	Start   store.Position `json:"start"`             // where the group starts if it has no checkpoint
 	FromEnd bool           `json:"fromEnd,omitempty"` // Start was the end of the log when the group was loaded
 	Filter  *Filter        `json:"filter,omitempty"`  // nil for all events
 
-	// Lossy says that the group loses what it does on a real server. Groups that an earlier release has created lack it,
-	// and stay as safe as they were.
+	// Lossy makes a filtered group lose events in the same cases as EventStoreDB. Groups created by earlier releases of
+	// this package lack the flag, and keep their safer behavior.
 	Lossy bool `json:"lossy,omitempty"`
-	// BadStart says that no record begins at Start. Without a checkpoint such a group cannot read, and drops each
-	// consumer, as on a real server. Groups that an earlier release has created lack it, and begin with the next event.
+	// BadStart means that no record begins at Start. Unless it has a checkpoint, the group then cannot read and drops
+	// every consumer, as on EventStoreDB. Groups created by earlier releases lack the flag, and start at the next
+	// event.
 	BadStart bool `json:"badStart,omitempty"`
 }
 
@@ -31,34 +32,35 @@ type LogSettings struct {
 type Filter struct {
 	ByType   bool     `json:"byType,omitempty"`
 	Regexp   string   `json:"regexp,omitempty"`
-	Prefixes []string `json:"prefixes,omitempty"` // they count only without Regexp
+	Prefixes []string `json:"prefixes,omitempty"` // ignored if Regexp is set
 
-	// DotNet says that Regexp has the syntax of .NET. Groups that an earlier release has created lack it, and their
-	// patterns keep the syntax and the meaning of Go.
+	// DotNet means that Regexp uses .NET syntax. Groups created by earlier releases lack the flag, so their patterns
+	// keep Go's syntax and meaning.
 	DotNet bool `json:"dotNet,omitempty"`
 }
 
 // NoPosition stands for a position that is not known.
 var NoPosition = store.Position{Commit: -1, Prepare: -1}
 
-// Place says where a message is for a group on $all.
+// Place locates an event in the numbering that a group on $all assigns.
 type Place struct {
-	Number   int64          // how many events were offered or left out before it
-	Previous store.Position // of the last of them
+	Number   int64          // how many earlier events were offered to consumers or filtered out
+	Previous store.Position // the log position of the last of those earlier events
 }
 
-// logState has the positions of a group on $all.
+// logState holds the log positions that a group on $all tracks in addition to event numbers.
 type logState struct {
-	next                          store.Position // where the next page begins
-	passed, checkpoint, lastKnown store.Position // passed is that of the last event that was offered or left out
-	dropFirst                     bool           // of the next page
+	next                          store.Position // where the next page starts
+	passed, checkpoint, lastKnown store.Position // passed is the last event that was offered or filtered out
+	dropFirst                     bool           // discard the first matching event of the next page
 }
 
-// NewOnLog is New for a group on $all. checkpoint is NoPosition if there is none.
+// NewOnLog returns a group on $all that resumes after checkpoint. Pass NoPosition if there is no checkpoint.
 func NewOnLog(settings Settings, checkpoint store.Position, out Outputs, now func() time.Time) *Group {
 	g := New(settings, nil, out, now)
 	g.Rules = newestRules
 	g.log = &logState{next: settings.Log.Start, passed: checkpoint, checkpoint: checkpoint, lastKnown: NoPosition}
+
 	switch {
 	case checkpoint == NoPosition:
 	case settings.Log.Filter != nil && settings.Log.Lossy:
@@ -66,12 +68,14 @@ func NewOnLog(settings Settings, checkpoint store.Position, out Outputs, now fun
 	default:
 		g.log.next = checkpoint.Next()
 	}
+
 	g.live = false
 	g.read()
 	return g
 }
 
-// LiveInLog is Live for a group on $all. picked says whether its filter picks the event.
+// LiveInLog hands a group on $all an event that was just committed. picked reports whether the event matches the
+// group's filter.
 func (g *Group) LiveInLog(e Event, picked bool) {
 	at := e.Record.Position()
 	if !picked {
@@ -80,10 +84,14 @@ func (g *Group) LiveInLog(e Event, picked bool) {
 		}
 		return
 	}
+
+	// Clients read the live buffer's size from the statistics to interpret the last known position. Only the size
+	// matters, so we add an empty placeholder.
 	g.log.lastKnown = at
-	g.aside.add(Event{}) // only counted: by the size of the live buffer, clients tell what lastKnown means
+	g.aside.add(Event{})
+
 	switch {
-	case !g.live: // a page will have it
+	case !g.live: // the group is behind, and will read this event from history later
 	case g.buffer.len() < g.settings.buffer():
 		g.buffer.add(item{Event: e})
 	default:
@@ -92,7 +100,8 @@ func (g *Group) LiveInLog(e Event, picked bool) {
 	g.push()
 }
 
-// FallBehind makes a group on $all read the events from a position on in pages. They were not passed to LiveInLog.
+// FallBehind makes a live group on $all go back to reading pages, starting at the given position. The owner calls it
+// instead of passing the events from that position on to LiveInLog.
 func (g *Group) FallBehind(at store.Position) {
 	if g.live {
 		g.live, g.log.next = false, at
@@ -100,47 +109,53 @@ func (g *Group) FallBehind(at store.Position) {
 	}
 }
 
-// LogFrom returns where the page of a group on $all begins.
+// LogFrom returns the position at which the next page of a group on $all starts.
 func (g *Group) LogFrom() store.Position { return g.log.next }
 
 // LogPage is a page of the log.
 type LogPage struct {
 	Picked      []Event
-	Examined    int64          // events, with those that the filter has left out
-	First, Next store.Position // of the first examined event, and where the next page begins
-	End         bool           // of the log
+	Examined    int64          // how many events were read, including those that were filtered out
+	First, Next store.Position // First is the first examined event; Next is where the next page starts
+	End         bool           // the page reached the end of the log
 }
 
-// PageOfLog is Page for a group on $all.
+// PageOfLog hands a group on $all the page that it asked for.
 func (g *Group) PageOfLog(p *LogPage) {
 	if len(p.Picked) == 0 && p.Examined > 0 {
 		g.leaveOut(p.First, p.Examined)
 	}
+
 	for i, e := range p.Picked {
 		if i > 0 || !g.log.dropFirst {
 			g.buffer.add(item{Event: e})
-			if g.aside.n == 0 { // otherwise it is the newest event already
+			if g.aside.n == 0 { // if live events have arrived, lastKnown already points to the newest event
 				g.log.lastKnown = e.Record.Position()
 			}
 		}
 	}
+
 	for p.End && g.aside.n > 0 {
 		g.aside.drop()
 	}
 	g.log.next, g.log.dropFirst, g.reading, g.live = p.Next, false, false, p.End
+
 	g.read()
 	g.push()
 }
 
-// leaveOut counts events that the filter has not picked as finished.
+// leaveOut counts events that did not match the filter as finished, so that the checkpoint can move past them.
 func (g *Group) leaveOut(at store.Position, count int64) {
+	// Moving the checkpoint past events that are still buffered would lose them after a restart. Only a group that
+	// emulates this EventStoreDB bug does so.
 	if g.buffer.len() == 0 || g.settings.Log.Lossy {
 		g.next, g.log.passed = g.next+count, at
 		g.checkpointIfDue(false)
 	}
 }
 
-// place numbers an event of a group on $all when it is first offered.
+// place gives an event the next sequential number when a group on $all first tries to deliver it. The checkpoint logic
+// needs such numbers, and the log only has positions.
 func (g *Group) place(e *Event) {
 	if g.log != nil && !e.Replayed && e.Place == nil {
 		e.Place = &Place{Number: g.next, Previous: g.log.passed}
@@ -148,14 +163,17 @@ func (g *Group) place(e *Event) {
 	}
 }
 
-// finishedInLog is finishedUpTo for a group on $all.
+// finishedInLog returns how far the checkpoint of a group on $all may advance: the number and the log position up to
+// which all messages are finished.
 func (g *Group) finishedInLog() (int64, store.Position) {
 	first := Place{Number: g.next, Previous: g.log.passed}
 	if len(g.table.lowest) > 0 {
 		first = *g.table.lowest[0].Place
 	}
+
+	// A buffered event already has a number if its assigned consumer was busy. The checkpoint must not move past it.
 	if g.buffer.len() > 0 {
-		if p := g.buffer.at(0).Place; p != nil && p.Number < first.Number { // its consumer had no room
+		if p := g.buffer.at(0).Place; p != nil && p.Number < first.Number {
 			first = *p
 		}
 	}

@@ -9,10 +9,11 @@ import (
 	"github.com/goeventstore/eventstore/internal/protocol/wire"
 )
 
-// buckets is the number of buckets. The hash of a stream selects one.
+// buckets is the number of hash buckets. Each stream hashes to a bucket, and each bucket has at most one consumer.
 const buckets = 1024
 
-// pinned sends the events of a stream to the same consumer as long as the consumers do not change.
+// pinned is the strategy that delivers all events with the same key (a stream name or a correlation ID) to the same
+// consumer. Keys move to another consumer only when consumers join or leave.
 type pinned struct {
 	source    func(e *Event) string
 	consumers []*Consumer
@@ -21,26 +22,30 @@ type pinned struct {
 }
 
 type bucket struct {
-	consumer *Consumer // nil if no consumer has it
+	consumer *Consumer // nil while the bucket is unassigned
 	inFlight int
 }
 
 func (p *pinned) bucketOf(e *Event) *bucket { return &p.buckets[hash(p.source(e))%buckets] }
 
-// add gives a new consumer its share of the buckets. It gets those with the fewest messages in flight.
+// add registers a new consumer and rebalances: consumers with more than their fair share of hash buckets hand the
+// excess to the newcomer. The buckets with the fewest messages in flight move first.
 func (p *pinned) add(c *Consumer) {
 	p.consumers = append(p.consumers, c)
+
 	share := (p.assigned + len(p.consumers) - 1) / len(p.consumers)
 	for _, other := range p.consumers {
 		if other == c || other.buckets <= share {
 			continue
 		}
+
 		var theirs []*bucket
 		for i := range p.buckets {
 			if p.buckets[i].consumer == other {
 				theirs = append(theirs, &p.buckets[i])
 			}
 		}
+
 		slices.SortStableFunc(theirs, func(a, b *bucket) int { return cmp.Compare(a.inFlight, b.inFlight) })
 		for _, b := range theirs[:other.buckets-share] {
 			p.assign(b, c)
@@ -74,6 +79,7 @@ func (p *pinned) choose(e *Event) *Consumer {
 	if b.consumer == nil {
 		p.assign(b, slices.MinFunc(p.consumers, func(a, b *Consumer) int { return cmp.Compare(a.buckets, b.buckets) }))
 	}
+
 	if b.consumer.free() <= 0 {
 		return nil
 	}
@@ -89,13 +95,15 @@ func (p *pinned) freed(c *Consumer, e *Event) {
 
 const typeLink = "$>"
 
-// sourceStream returns the stream of the subject. For a link without a target, or one that was not resolved, it is the
-// stream that the link names.
+// sourceStream returns the name of the stream that an event originally came from. For a link, that is the stream that
+// the link points to, even if the link was not resolved or its target is missing.
 func sourceStream(e *Event) string {
 	r := e.Subject()
 	if r.Type != typeLink {
 		return r.Stream
 	}
+
+	// Field 7 of the encoded record is the event's data. A link's data has the form NUMBER@STREAM.
 	data := wire.FindText(r.Encoded, 7)
 	if i := bytes.IndexByte(data, '@'); i >= 0 {
 		data = data[i+1:]
@@ -103,7 +111,8 @@ func sourceStream(e *Event) string {
 	return string(data)
 }
 
-// correlation returns $correlationId in the metadata, or the source stream if there is none.
+// correlation returns the $correlationId from an event's metadata. If there is none, it falls back to the name of the
+// stream that the event originally came from.
 func correlation(e *Event) string {
 	var metadata struct {
 		ID *string `json:"$correlationId"`

@@ -2,17 +2,17 @@ package groups
 
 import "sort"
 
-// item is an event that waits to be sent.
+// item is an event that is queued for delivery.
 type item struct {
 	Event
-	again   *Message // the message if it was sent before
+	again   *Message // the message to redeliver; nil on the first delivery
 	retries int
 }
 
-// queue has items in the order in which they are sent.
+// queue holds the events that await delivery, in delivery order.
 type queue struct {
 	items []item
-	head  int // items before this index were sent
+	head  int // the index of the first queued item; earlier elements are unused
 }
 
 func (q *queue) len() int { return len(q.items) - q.head }
@@ -32,14 +32,15 @@ func (q *queue) compact() {
 	q.items, q.head = q.items[:n], 0
 }
 
-// insert adds an item after all items whose subjects have the same or a lower number.
+// insert adds an item to a queue that is sorted by event number, after any items with an equal number. A resolved link
+// is sorted by the number of its target.
 func (q *queue) insert(it item) {
 	number := it.Subject().Number
 	q.insertAt(it, sort.Search(q.len(), func(i int) bool { return q.at(i).Subject().Number > number }))
 }
 
-// insertBehind adds a replayed item at the end, and any other one before the first of its kind with a higher number.
-// This is the order of versions from 21.10 on.
+// insertBehind adds an item in the order that EventStoreDB uses since 21.10. A message replayed from the parked stream
+// goes to the end of the queue. A retry goes in front of the first retry with a higher event number.
 func (q *queue) insertBehind(it item) {
 	i := 0
 	for i < q.len() && (it.Replayed || q.at(i).Replayed || q.at(i).Number() <= it.Number()) {
@@ -54,16 +55,17 @@ func (q *queue) insertAt(it item, i int) {
 		q.items[q.head] = it
 		return
 	}
+
 	q.add(it)
 	waiting := q.items[q.head:]
 	copy(waiting[i+1:], waiting[i:])
 	waiting[i] = it
 }
 
-// removeFirst removes the first n items.
 func (q *queue) removeFirst(n int) {
 	clear(q.items[q.head : q.head+n])
 	q.head += n
+
 	if q.head == len(q.items) {
 		q.items, q.head = q.items[:0], 0
 		if cap(q.items) > 4*mostRead {
@@ -72,17 +74,17 @@ func (q *queue) removeFirst(n int) {
 	}
 }
 
-// outcome is the result of offering an item.
+// outcome is the result of trying to deliver a queued item.
 type outcome uint8
 
 const (
-	sent outcome = iota
-	skipped
-	noRoom
+	sent    outcome = iota
+	skipped         // the item's consumer is busy, but later items may be deliverable
+	noRoom          // no more items can be delivered for now
 )
 
-// offer calls to for the items until there is no room, and removes those that were sent. It reports whether there may
-// be more room.
+// offer tries to deliver the queued items in order, and removes the delivered items from the queue. It stops and
+// returns false as soon as the callback reports that no capacity is left.
 func (q *queue) offer(to func(*item) outcome) bool {
 	kept, i := 0, 0
 	room := true
@@ -97,16 +99,18 @@ func (q *queue) offer(to func(*item) outcome) bool {
 			i--
 		}
 	}
+
+	// The loop collected the skipped items at the front. Move them next to the unvisited items to close the gap.
 	if gone := i - kept; gone > 0 {
-		copy(q.items[q.head+gone:q.head+i], q.items[q.head:q.head+kept]) // move the skipped items to the gap
+		copy(q.items[q.head+gone:q.head+i], q.items[q.head:q.head+kept])
 		q.removeFirst(gone)
 	}
 	return room
 }
 
-// recent has the newest live events.
+// recent is a bounded ring buffer that keeps the newest live events.
 type recent struct {
-	events []Event // a ring
+	events []Event
 	first  int
 	n      int
 	limit  int
@@ -114,11 +118,12 @@ type recent struct {
 
 func (r *recent) at(i int) *Event { return &r.events[(r.first+i)%len(r.events)] }
 
-// add adds an event, and removes the oldest one if there are too many.
+// add appends an event. If the ring has reached its limit, the oldest event is evicted.
 func (r *recent) add(e Event) {
 	if r.limit <= 0 {
 		return
 	}
+
 	if r.n == r.limit {
 		r.drop()
 	}
@@ -129,6 +134,7 @@ func (r *recent) add(e Event) {
 		}
 		r.events, r.first = grown, 0
 	}
+
 	*r.at(r.n) = e
 	r.n++
 }

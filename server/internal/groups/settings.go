@@ -6,28 +6,28 @@ import (
 	"time"
 )
 
-// Settings are the settings of a group, with the names and the order of the event that stores them.
+// Settings configures a group. The JSON keys and their order match the stored configuration event.
 type Settings struct {
 	Stream          string `json:"stream"`
 	Group           string `json:"group"`
 	ResolveLinks    bool   `json:"resolveLinkTos,omitempty"`
 	Statistics      bool   `json:"extraStatistics,omitempty"`
-	MessageTimeout  int32  `json:"messageTimeout,omitempty"` // in milliseconds; what 0 means depends on the version
+	MessageTimeout  int32  `json:"messageTimeout,omitempty"` // in milliseconds; see Rules.ZeroTimeout for 0
 	StartFrom       int64  `json:"startFrom,omitempty"`      // negative for the end of the stream
-	StartPosition   string `json:"startPosition,omitempty"`  // StartFrom as a string, in events that versions from 21.10 on write
+	StartPosition   string `json:"startPosition,omitempty"`  // how 21.10 and later store StartFrom
 	LiveBuffer      int32  `json:"liveBufferSize,omitempty"`
 	Buffer          int32  `json:"historyBufferSize,omitempty"`
 	MaxRetries      int32  `json:"maxRetryCount,omitempty"`
 	ReadBatch       int32  `json:"readBatchSize,omitempty"`
-	RoundRobin      bool   `json:"preferRoundRobin,omitempty"` // for groups without a strategy, which only old events have
-	CheckpointAfter int32  `json:"checkPointAfter,omitempty"`  // in milliseconds, 0 for never by time
+	RoundRobin      bool   `json:"preferRoundRobin,omitempty"` // used if Strategy is empty, as in old events
+	CheckpointAfter int32  `json:"checkPointAfter,omitempty"`  // in milliseconds; 0 disables timed checkpoints
 	CheckpointMin   int32  `json:"minCheckPointCount,omitempty"`
 	CheckpointMax   int32  `json:"maxCheckPointCount,omitempty"`
-	MaxConsumers    int32  `json:"maxSubscriberCount,omitempty"` // 0 for any number
+	MaxConsumers    int32  `json:"maxSubscriberCount,omitempty"` // 0 means no limit
 	Strategy        string `json:"namedConsumerStrategy,omitempty"`
 
 	Log  *LogSettings `json:"log,omitempty"` // nil unless the group is on $all
-	GRPC bool         `json:"-"`             // they come from a gRPC call, so each dialect checks them as the newest one does
+	GRPC bool         `json:"-"`             // set for gRPC requests, which every dialect validates by the newest rules
 }
 
 // StartText returns the event number or the position at which the group begins.
@@ -49,51 +49,52 @@ const (
 	PinnedByCorrelation = "PinnedByCorrelation"
 )
 
-// KnownStrategy reports whether there is a strategy with this name. Upper and lower case differ.
+// KnownStrategy reports whether name is a consumer strategy. The comparison is case-sensitive.
 func KnownStrategy(name string) bool {
 	return slices.Contains([]string{RoundRobin, DispatchToSingle, Pinned, PinnedByCorrelation}, name)
 }
 
-// Check returns the reason why the settings are invalid, or "" if they are valid. A real server accepts a negative live
-// buffer, but its other groups then stop. Most other useless values are allowed and make the group deliver nothing, as
-// on a real server.
+// Check returns the reason why the settings are invalid, or "" if they are valid. Like EventStoreDB, it accepts most
+// useless values, and the group then delivers nothing.
 func (s *Settings) Check() string {
+	// EventStoreDB accepts a negative size, but that stops its other groups, so we reject it.
 	if s.LiveBuffer < 0 {
 		return "The live buffer size must not be negative."
 	}
 	return ""
 }
 
-// Limits for the memory of a group. Larger settings are accepted, but do not raise them.
+// These limits bound the memory that a group uses. Larger settings are accepted, but have no further effect.
 const (
-	maxBuffer    = 100_000 // events in the buffer, and as many live ones beside it
-	MaxInFlight  = 100_000 // outstanding messages
+	maxBuffer    = 100_000 // applies separately to the history buffer and to the live buffer
+	MaxInFlight  = 100_000 // how many messages may await an ack
 	maxConsumers = 1000
-	maxReplayed  = 10_000 // retrying messages before a replay waits
+	maxReplayed  = 10_000 // a replay of parked messages pauses while the retry queue is this long
 )
 
-// Limits for the size of a page.
+// These constants bound how many events a group reads in one page.
 const (
 	leastRead   = 10
 	defaultRead = 20
 	mostRead    = 100
 )
 
-// buffer returns the size of the buffer.
+// buffer returns how many events the group may queue for delivery: the configured size, capped to bound memory.
 func (s *Settings) buffer() int { return min(int(s.Buffer), maxBuffer) }
 
-// batch returns how much room the buffer needs before a page is read.
+// batch returns the threshold for reading history: a page is read only when the buffer has more free space than this.
 func (s *Settings) batch() int {
+	// The buffer size is capped, so cap the threshold too. Otherwise, a group with valid settings would never read.
 	if s.ReadBatch < s.Buffer && s.ReadBatch >= maxBuffer {
 		return maxBuffer - 1
 	}
 	return int(s.ReadBatch)
 }
 
-// read returns the size of a page. If it is not positive, nothing is read.
+// read returns how many events to read per page of history. If the result is not positive, nothing is read.
 func (s *Settings) read() int { return min(max(int(s.ReadBatch), leastRead), s.parkedRead()) }
 
-// parkedRead returns the size of a page of the parked stream.
+// parkedRead returns how many events to read per page when replaying parked messages.
 func (s *Settings) parkedRead() int {
 	if s.ReadBatch == 0 {
 		return defaultRead

@@ -12,19 +12,20 @@ import (
 // Stats are the statistics of a group.
 type Stats struct {
 	Settings   Settings
-	Status     string // with the text of a real server, such as "Live" or "Behind, ReplayingParkedMessages"
+	Status     string // in EventStoreDB's wording, such as "Live" or "Behind, ReplayingParkedMessages"
 	PerSecond  int    // messages sent since the last call of Stats
 	Total      int64  // messages sent
 	SinceLast  int64  // messages sent since the last call of Stats
-	Checkpoint int64  // the last one that this server has written, -1 if there is none
+	Checkpoint int64  // the last checkpoint that this server has submitted for writing, or -1
 	LastKnown  int64  // the highest number that the group has seen, -1 if there is none
 	Buffered   int    // events in the buffer
-	Aside      int    // live events beside the buffer
+	Aside      int    // events in the live buffer
 	Retrying   int
 	InFlight   int // outstanding messages
 	Consumers  []ConsumerStats
 
-	// Checkpoint and LastKnown as strings, or "" if there is none. A group on $all has positions here, and -1 above.
+	// These fields hold Checkpoint and LastKnown as strings, or "" if there is no value. A group on $all reports log
+	// positions here, and -1 in the numeric fields.
 	CheckpointText, LastKnownText string
 }
 
@@ -35,10 +36,10 @@ type ConsumerStats struct {
 	PerSecond        int
 	Total, SinceLast int64
 	Free, InFlight   int
-	Measured         []Measurement // if the group records extra statistics
+	Measured         []Measurement // empty unless the group collects extra statistics
 }
 
-// Measurement is a statistical value of how long the messages of a consumer took, in milliseconds.
+// Measurement is one statistic of a consumer's processing times, such as the median, in milliseconds.
 type Measurement struct {
 	Key   string
 	Value int
@@ -54,6 +55,7 @@ func (g *Group) Stats() Stats {
 		}
 		return int(n * int64(time.Second) / int64(passed))
 	}
+
 	s := Stats{
 		Settings: g.settings, Status: g.status(), Total: g.total, SinceLast: g.total - g.lastTotal,
 		Checkpoint: g.checkpoint, LastKnown: g.lastKnown, Buffered: g.buffer.len(), Aside: g.aside.n,
@@ -65,6 +67,7 @@ func (g *Group) Stats() Stats {
 	}
 	s.PerSecond = perSecond(s.SinceLast)
 	g.lastStats, g.lastTotal = now, g.total
+
 	for _, c := range g.consumers {
 		since := c.total - c.lastTotal
 		c.lastTotal = c.total
@@ -76,7 +79,7 @@ func (g *Group) Stats() Stats {
 	return s
 }
 
-// SlotsInUse returns how many messages the consumers have.
+// SlotsInUse returns the total number of occupied slots across all consumers.
 func (s *Stats) SlotsInUse() (n int) {
 	for i := range s.Consumers {
 		n += s.Consumers[i].InFlight
@@ -115,9 +118,9 @@ func (g *Group) status() string {
 	return strings.Join(flags, ", ")
 }
 
-// latencies are the times that the last messages of a consumer took.
+// latencies records how long a consumer took to process each of its most recent messages.
 type latencies struct {
-	ms   []int // a ring
+	ms   []int // a ring buffer of durations in milliseconds
 	next int
 }
 
@@ -133,16 +136,18 @@ func (l *latencies) add(d time.Duration) {
 	l.next = (l.next + 1) % maxLatencies
 }
 
-// measurements returns the values of a real server, in its order.
+// measurements summarizes the recorded processing times, with the same keys and in the same order as EventStoreDB.
 func (l *latencies) measurements() []Measurement {
 	if l == nil || len(l.ms) == 0 {
 		return nil
 	}
+
 	sorted := slices.Sorted(slices.Values(l.ms))
 	n, sum := len(sorted), 0
 	for _, ms := range sorted {
 		sum += ms
 	}
+
 	percentile := func(thousandths int) int { return sorted[min(n*thousandths/1000, n-1)] }
 	return []Measurement{
 		{"Mean", sum / n},

@@ -2,14 +2,14 @@ package groups
 
 import "slices"
 
-// strategy chooses the consumer for an event.
+// strategy decides which of a group's consumers receives each event.
 type strategy interface {
 	add(c *Consumer)
 	remove(c *Consumer)
-	// choose returns a consumer with a free slot, or nil if the event has to wait for a certain consumer. There is at
-	// least one free slot.
+	// choose returns a consumer with a free slot, or nil if the event must wait for a specific consumer that is busy.
+	// It is called only when at least one consumer has a free slot.
 	choose(e *Event) *Consumer
-	// freed says that the slot of an event is free.
+	// freed is called when e no longer occupies one of c's slots.
 	freed(c *Consumer, e *Event)
 }
 
@@ -26,10 +26,10 @@ func newStrategy(name string) strategy {
 	}
 }
 
-// dispatchLine implements RoundRobin, where a consumer goes to the end of the line after each event, and
-// DispatchToSingle, where it stays at the front until it has no free slot.
+// dispatchLine rotates through the consumers. For the RoundRobin strategy, it moves to the next consumer after every
+// event. For DispatchToSingle, it moves on only when the current consumer has no free slot.
 type dispatchLine struct {
-	consumers []*Consumer // a ring
+	consumers []*Consumer // treated as a ring, starting at index front
 	front     int
 	stay      bool
 }
@@ -48,6 +48,7 @@ func (l *dispatchLine) remove(c *Consumer) {
 	if i < 0 {
 		return
 	}
+
 	l.consumers = slices.Delete(l.consumers, i, i+1)
 	if i < l.front {
 		l.front--

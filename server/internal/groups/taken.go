@@ -1,6 +1,6 @@
 package groups
 
-// Taken is a message that was taken by a caller that is not a consumer.
+// Taken is a message that Group.Take returns to a client that polls over HTTP.
 type Taken struct {
 	Event
 	Retries int

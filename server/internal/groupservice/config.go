@@ -14,8 +14,8 @@ import (
 	"github.com/goeventstore/eventstore/server/internal/store"
 )
 
-// The streams that store the groups, and what is in them. Groups on $all have their own stream. So an earlier release
-// neither takes them for groups on a stream nor loses them when it stores its own groups.
+// These constants describe how group settings are stored. Groups on $all have a separate stream to make downgrades
+// safe. Otherwise, an earlier release would mistake them for stream groups, or drop them when it saves its own groups.
 const (
 	groupsStream    = "$persistentSubscriptionConfig"
 	logGroupsStream = "$persistentSubscriptionConfigOfAll"
@@ -25,7 +25,7 @@ const (
 	groupsVersion   = "2"
 )
 
-// storedConfig is the data of the event with all groups.
+// storedConfig is the JSON body of a configuration event. Each event is a full snapshot of the groups' settings.
 type storedConfig struct {
 	Version   string            `json:"version"`
 	Updated   string            `json:"updated"`
@@ -33,12 +33,14 @@ type storedConfig struct {
 	Entries   []groups.Settings `json:"entries"`
 }
 
-// storeConfig writes the event with all groups on streams, or with all those on $all.
+// storeConfig saves the current group settings to the log, and calls done with the result. It saves the groups on $all
+// if onLog is true, and the groups on ordinary streams otherwise.
 func (s *Service) storeConfig(u *access.User, onLog bool, done Done) {
 	stream := groupsStream
 	if onLog {
 		stream = logGroupsStream
 	}
+
 	kept := storedConfig{Version: groupsVersion, Updated: jsonTime(s.node.Now()), Entries: []groups.Settings{}}
 	if u != nil {
 		kept.UpdatedBy = u.Login
@@ -53,15 +55,20 @@ func (s *Service) storeConfig(u *access.User, onLog bool, done Done) {
 		}
 		kept.Entries = append(kept.Entries, entry)
 	}
+
 	eventType := typeGroups
 	if s.node.Dialect.Generation >= core.Generation2310 {
 		eventType = typeGroups2310
 	}
-	bounded := s.node.Dialect.Generation > core.Generation394 // older versions keep all of these events
+
+	// Limit the stream's length when it is first created. EventStoreDB 3.9.4 and earlier set no limit, so we set none
+	// when emulating them.
+	bounded := s.node.Dialect.Generation > core.Generation394
 	if bounded && !s.configStored[stream] && !s.exists(stream) {
 		metadata := core.JSONEvent(core.TypeMetadata, []byte(groupsMetadata))
 		s.node.WriteAsync(store.MetastreamPrefix+stream, core.ExpectAny, metadata, func(*messages.AppendCompleted) {})
 	}
+
 	s.configStored[stream] = true
 	s.node.WriteAsync(stream, core.ExpectAny, core.JSONEvent(eventType, dotnet.EncodeIndented(&kept)), func(a *messages.AppendCompleted) {
 		if a.Result != messages.Success {
@@ -78,18 +85,18 @@ func (s *Service) exists(stream string) bool {
 	return s.succeeded(err) && info.Exists()
 }
 
-// jsonTime formats a time like a real server.
+// jsonTime formats a time the way EventStoreDB does in JSON.
 func jsonTime(t time.Time) string { return t.UTC().Format("2006-01-02T15:04:05.9999999+00:00") }
 
-// Load creates the groups that are stored in the log. No group can be created before.
+// Load starts the groups that are stored in the log. Create fails until Load has been called.
 func (s *Service) Load() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	defer s.running.Store(true) // also after an error, so that an operator can create the groups again
+	defer s.running.Store(true) // even if loading fails, so that an operator can recreate the groups
 	return errors.Join(s.load(groupsStream), s.load(logGroupsStream))
 }
 
-// usable reports whether a group with these stored settings can run.
+// usable reports whether stored settings are valid enough to start a group from them.
 func usable(settings *groups.Settings) bool {
 	if (settings.Log != nil) != (settings.Stream == access.AllStreams) {
 		return false
@@ -102,29 +109,33 @@ func usable(settings *groups.Settings) bool {
 	return groups.KnownStrategy(settings.Strategy) && settings.Check() == ""
 }
 
-// load creates the groups that the last event of a stream has.
+// load starts the groups listed in the latest event of a configuration stream. It skips groups that are invalid or
+// already running.
 func (s *Service) load(stream string) error {
 	_, event, err := s.node.View().Event(stream, -1)
 	if err != nil || event == nil {
 		return err
 	}
+
 	s.configStored[stream] = true
 	var kept storedConfig
 	if err := json.Unmarshal(core.EventData(event.Encoded), &kept); err != nil {
 		return err
 	}
+
 	for i := range kept.Entries {
 		settings := &kept.Entries[i]
 		if from, err := strconv.ParseInt(settings.StartPosition, 10, 64); err == nil {
 			settings.StartFrom = from
 		}
 		settings.StartPosition = ""
-		if settings.Strategy == "" { // written by an older version
+		if settings.Strategy == "" { // older versions stored only a round-robin flag
 			settings.Strategy = groups.DispatchToSingle
 			if settings.RoundRobin {
 				settings.Strategy = groups.RoundRobin
 			}
 		}
+
 		if !usable(settings) || s.byKey[Key(settings.Stream, settings.Group)] != nil {
 			continue
 		}

@@ -15,22 +15,23 @@ import (
 )
 
 const (
-	// maxPagesAtOnce is how many pages are read for a group before it is the turn of others.
+	// maxPagesAtOnce limits how many pages one group reads in a row, so that it cannot starve the other groups.
 	maxPagesAtOnce = 16
 	tickInterval   = time.Second
 )
 
-// news is what the writer has to tell the groups. Its lock is held only for a moment.
+// news carries notifications from the log writer to the Run goroutine. It has its own briefly held lock, so that the
+// writer never has to wait for the service's lock.
 type news struct {
 	mu      sync.Mutex
 	watched map[string]*topic
-	written []*topic // streams with new events
-	done    []func() // functions to call with the lock of the service
+	written []*topic // the watched streams that have new events
+	done    []func() // callbacks to run while holding the service's lock
 }
 
 func (s *Service) watchStream(t *topic) {
 	s.topics[t.stream] = t
-	s.count.Add(1) // from now on the writer reports new events
+	s.count.Add(1) // commit notifications are ignored while the count is 0
 	s.news.mu.Lock()
 	s.news.watched[t.stream] = t
 	s.news.mu.Unlock()
@@ -44,11 +45,12 @@ func (s *Service) unwatchStream(t *topic) {
 	s.news.mu.Unlock()
 }
 
-// Run passes new events and the time to the groups, until the server is closed.
+// Run feeds new events and clock ticks to the groups until the server is closed.
 func (s *Service) Run() {
 	var ticker *time.Ticker
 	var tick <-chan time.Time
 	for {
+		// The ticker runs only while there are groups.
 		switch some := s.count.Load() > 0; {
 		case some && ticker == nil:
 			ticker = time.NewTicker(tickInterval)
@@ -57,6 +59,7 @@ func (s *Service) Run() {
 			ticker.Stop()
 			ticker, tick = nil, nil
 		}
+
 		select {
 		case <-s.wake:
 			s.deliverNews()
@@ -71,11 +74,12 @@ func (s *Service) Run() {
 	}
 }
 
-// Committed tells the groups that streams have new events. The writer calls it after each commit.
+// Committed notifies the service that streams have new events. The writer calls it after each commit.
 func (s *Service) Committed(streams []string) {
 	if s.count.Load() == 0 {
 		return
 	}
+
 	s.news.mu.Lock()
 	some := false
 	mark := func(stream string) {
@@ -84,6 +88,7 @@ func (s *Service) Committed(streams []string) {
 			s.news.written = append(s.news.written, t)
 		}
 	}
+
 	for _, stream := range streams {
 		mark(stream)
 	}
@@ -91,13 +96,14 @@ func (s *Service) Committed(streams []string) {
 		mark(access.AllStreams)
 	}
 	s.news.mu.Unlock()
+
 	if some {
 		core.Signal(s.wake)
 	}
 }
 
-// runLater calls a function with the lock of the service, from the goroutine of Run. The writer uses it, because it
-// must not wait for the lock.
+// runLater schedules do to run on the Run goroutine, with the service's lock held. The log writer's callbacks use it,
+// because they must not block on that lock.
 func (s *Service) runLater(do func()) {
 	s.news.mu.Lock()
 	s.news.done = append(s.news.done, do)
@@ -105,7 +111,8 @@ func (s *Service) runLater(do func()) {
 	core.Signal(s.wake)
 }
 
-// deliverNews passes everything on that the writer has told.
+// deliverNews does the work that was queued for the Run goroutine: it runs the scheduled callbacks, passes newly
+// committed events to the groups, and continues postponed reads.
 func (s *Service) deliverNews() {
 	s.news.mu.Lock()
 	written, done := s.news.written, s.news.done
@@ -127,7 +134,8 @@ func (s *Service) deliverNews() {
 	s.unfinished = nil
 	s.mu.Unlock()
 
-	for _, g := range hungry { // clients get the lock between two groups
+	// Release the lock after each group, so that client requests do not have to wait for all the reads.
+	for _, g := range hungry {
 		s.mu.Lock()
 		g.queued = false
 		s.readForGroup(g)
@@ -135,7 +143,7 @@ func (s *Service) deliverNews() {
 	}
 }
 
-// readLater lets the goroutine of Run read the pages that a group wants.
+// readLater schedules a group's remaining page reads, if it has any, to run on the Run goroutine.
 func (s *Service) readLater(g *group) {
 	if _, wants := g.Wants(); wants && !g.queued {
 		g.queued = true
@@ -147,6 +155,7 @@ func (s *Service) readLater(g *group) {
 func (s *Service) tick() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	for _, g := range s.entries {
 		if g.filterErr != nil {
 			continue
@@ -158,7 +167,7 @@ func (s *Service) tick() {
 	}
 }
 
-// deliverNewEvents passes the new events of a stream to its groups.
+// deliverNewEvents passes the events committed to a stream since the previous call to all groups on that stream.
 func (s *Service) deliverNewEvents(t *topic, v core.View) {
 	if t.stream == access.AllStreams {
 		s.succeeded(t.deliverLog(v))
@@ -166,6 +175,7 @@ func (s *Service) deliverNewEvents(t *topic, v core.View) {
 	if t.next == noNext {
 		return
 	}
+
 	err := v.Store.Events(t.stream, t.next, store.DeletedNumber, v.At, func(r *store.Record) bool {
 		plain := groups.Event{Record: r}
 		followed, known := plain, false
@@ -179,6 +189,7 @@ func (s *Service) deliverNewEvents(t *topic, v core.View) {
 			}
 			g.Live(followed)
 		}
+
 		t.next = r.Number + 1
 		if r.Number == store.DeletedNumber {
 			t.next = noNext
@@ -188,17 +199,19 @@ func (s *Service) deliverNewEvents(t *topic, v core.View) {
 	s.succeeded(err)
 }
 
-// readForGroup reads the pages that a group wants.
+// readForGroup reads the pages of events that a group has requested, and hands them to the group. If that takes too
+// many pages or too much filtering, it schedules the rest for later. The caller must hold the service's lock.
 func (s *Service) readForGroup(g *group) {
 	for range maxPagesAtOnce {
 		r, ok := g.Wants()
 		if !ok || g.faulted {
 			return
 		}
+
 		v := s.node.View()
-		// The group gets all new events before the page is read, so that it can tell which events of the page it has
-		// already.
+		// Deliver the live events before reading the page, so that the group can recognize duplicates in the page.
 		s.deliverNewEvents(g.topic, v)
+
 		if g.Settings().Log != nil && !r.Parked {
 			if g.filterErr != nil || !s.succeeded(g.readLogPage(v, r.Count)) {
 				return
@@ -208,6 +221,7 @@ func (s *Service) readForGroup(g *group) {
 			}
 			continue
 		}
+
 		stream, follow := g.topic.stream, g.Settings().ResolveLinks
 		if r.Parked {
 			stream, follow = g.parked, true
@@ -222,10 +236,11 @@ func (s *Service) readForGroup(g *group) {
 			g.Page(events, next, end)
 		}
 	}
+
 	s.readLater(g)
 }
 
-// succeeded logs an error of the store, and returns true if there is none.
+// succeeded reports whether err is nil. Otherwise, it logs err as a failure to read the database.
 func (s *Service) succeeded(err error) bool {
 	if err != nil {
 		s.node.Log.LogAttrs(context.Background(), slog.LevelError, "persistent subscription cannot read the database", slog.Any("err", err))
@@ -233,11 +248,12 @@ func (s *Service) succeeded(err error) bool {
 	return err == nil
 }
 
-// readPage reads a page for a group. Permissions are not checked.
+// readPage reads one page of a stream on behalf of a group. It does not check permissions.
 func readPage(v core.View, stream string, r groups.Read, follow bool) (events []groups.Event, next int64, end bool, err error) {
 	if r.Count <= 0 {
 		return nil, -1, true, nil
 	}
+
 	m := messages.StreamRead{Stream: stream, From: r.From, Count: int32(r.Count)}
 	p, err := v.ReadPage(&m, func(record *store.Record) {
 		e := eventOf(v, record, follow)
@@ -250,7 +266,8 @@ func readPage(v core.View, stream string, r groups.Read, follow bool) (events []
 	return events, p.Next, p.EndOfStream, err
 }
 
-// eventOf returns an event in the form that groups use.
+// eventOf wraps a stored record in a groups.Event. If follow is true and the record is a link, it also reads the
+// target.
 func eventOf(v core.View, r *store.Record, follow bool) groups.Event {
 	e := groups.Event{Record: r}
 	if follow && r.Type == core.TypeLink {

@@ -11,15 +11,15 @@ import (
 	"github.com/goeventstore/eventstore/server/internal/store"
 )
 
-// Limits of groups on $all.
+// These limits apply to groups on $all.
 const (
-	maxFilter = 8 << 10 // bytes of all prefixes, with one more for each
-	// A page ends after so many records or bytes, even if the filter has picked none.
+	maxFilter = 8 << 10 // the total length of a filter's prefixes, counting one separator byte per prefix
+	// A page ends after this many records or bytes have been scanned, even if no event has matched the filter.
 	maxPageRecords = 4096
 	maxPageBytes   = 4 << 20
 )
 
-// CompileFilter is core.CompileFilter with the limit of a filter that is stored.
+// CompileFilter compiles a group's filter. It limits the total length of the prefixes, because the filter is stored.
 func CompileFilter(f *groups.Filter) (*core.Filter, error) {
 	if f != nil {
 		if size := len(strings.Join(f.Prefixes, ",")); size >= maxFilter {
@@ -29,21 +29,22 @@ func CompileFilter(f *groups.Filter) (*core.Filter, error) {
 	return core.CompileFilter(f)
 }
 
-// logGroupRules are the rules for groups on $all in each dialect, because no older version has such groups.
+// logGroupRules makes groups on $all behave as in EventStoreDB 21.10, whichever version the server emulates. Older
+// versions have no such groups.
 var logGroupRules = core.Rules{Generation: core.Generation2110}
 
-// isForLogGroups reports whether groups on $all see a record. They neither deliver nor count their own checkpoints and
-// parked messages. Otherwise each checkpoint could cause the next one.
+// isForLogGroups reports whether a record is visible to groups on $all. Their own checkpoints and parked messages are
+// neither delivered nor counted. Otherwise, writing a checkpoint could trigger another checkpoint, without end.
 func isForLogGroups(r *store.Record) bool {
 	return r.Kind == store.Event && !logGroupRules.HiddenFromAll(r.Stream)
 }
 
-// deliverLog passes the new events of the log to the groups on $all. As on a real server, the filter sees the target of a
-// new link, but a stored link itself.
+// deliverLog passes the events committed since the previous call to all groups on $all.
 func (t *topic) deliverLog(v core.View) error {
 	for _, g := range t.groups {
 		g.filter.BeginTurn()
 	}
+
 	return v.Store.Log(t.nextInLog, v.At, func(r *store.Record) bool {
 		if t.nextInLog = r.Position().Next(); isForLogGroups(r) {
 			for _, g := range t.groups {
@@ -54,15 +55,16 @@ func (t *topic) deliverLog(v core.View) error {
 	})
 }
 
-// deliverNew passes a new event to a group on $all. All groups wait meanwhile, so one with a slow filter reads the remaining
-// events later.
+// deliverNew filters a newly committed event and passes it to a group on $all.
 func (g *group) deliverNew(v core.View, r *store.Record) {
 	switch {
 	case g.filterErr != nil:
 	case g.filter.TurnIsOver():
+		// The filter has used up its time budget, and is holding up all other groups. Read the remaining events later.
 		g.FallBehind(r.Position())
 		g.service.readLater(g)
 	default:
+		// EventStoreDB filters a live link by its resolved target, but a link in history by the link itself. So do we.
 		e := eventOf(v, r, g.Settings().ResolveLinks)
 		if picked := g.picks(e.Subject()); g.filterErr == nil {
 			g.LiveInLog(e, picked)
@@ -70,8 +72,8 @@ func (g *group) deliverNew(v core.View, r *store.Record) {
 	}
 }
 
-// picks reports whether the filter selects an event. If the filter cannot tell, the group stops and drops its consumers.
-// It stays so until it is updated or loaded again.
+// picks reports whether an event matches the group's filter. If the filter fails, the group drops its consumers and
+// stays stopped until it is updated or reloaded.
 func (g *group) picks(r *store.Record) bool {
 	picked, err := g.filter.Picks(r)
 	if err != nil {
@@ -82,20 +84,23 @@ func (g *group) picks(r *store.Record) bool {
 	return picked
 }
 
-// readLogPage passes a page of the log with up to count picked events to a group on $all. Like a real server, it examines
-// up to CheckpointMax events.
+// readLogPage reads one page of the log, with up to count matching events, and hands it to a group on $all.
 func (g *group) readLogPage(v core.View, count int) error {
 	p := groups.LogPage{Next: g.LogFrom(), End: true}
+	// EventStoreDB scans up to CheckpointMax events to fill a page, so we do too.
 	records, bytes := min(max(count, int(g.Settings().CheckpointMax)), maxPageRecords), maxPageBytes
+
 	g.filter.BeginTurn()
 	err := v.Store.Log(p.Next, v.At, func(r *store.Record) bool {
 		if p.End = len(p.Picked) < count && records > 0 && bytes > 0 && !g.filter.TurnIsOver(); !p.End {
 			return false
 		}
+
 		p.Next, records, bytes = r.Position().Next(), records-1, bytes-len(r.Encoded)
 		if !isForLogGroups(r) {
 			return true
 		}
+
 		if p.Examined++; p.Examined == 1 {
 			p.First = r.Position()
 		}
@@ -104,13 +109,14 @@ func (g *group) readLogPage(v core.View, count int) error {
 		}
 		return g.filterErr == nil
 	})
+
 	if p.End = p.End && err == nil; g.filterErr == nil {
 		g.PageOfLog(&p)
 	}
 	return err
 }
 
-// checkLogSettings returns the text that refuses the settings of a group on $all, "" if they are valid.
+// checkLogSettings validates the settings of a group on $all. It returns the error message for the client, or "".
 func (s *Service) checkLogSettings(settings *groups.Settings) string {
 	switch start := settings.Log.Start; {
 	case settings.ReadBatch < 0:
@@ -123,7 +129,8 @@ func (s *Service) checkLogSettings(settings *groups.Settings) string {
 	return ""
 }
 
-// parseLogCheckpoint reads a position, which is stored as a JSON string. It returns groups.NoPosition for an invalid one.
+// parseLogCheckpoint parses the checkpoint of a group on $all, which is a log position stored as a JSON string. It
+// returns groups.NoPosition if the data is invalid.
 func parseLogCheckpoint(data []byte) store.Position {
 	var p store.Position
 	if _, err := fmt.Sscanf(string(data), `"C:%d/P:%d"`, &p.Commit, &p.Prepare); err != nil || p.Prepare < 0 || p.Prepare > p.Commit {

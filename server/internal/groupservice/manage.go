@@ -10,7 +10,7 @@ import (
 	"github.com/goeventstore/eventstore/server/internal/store"
 )
 
-// Result is the result of a request about a group, with its name in HTTP.
+// Result is the outcome of a request to manage a group. Its value is the name that the HTTP API uses.
 type Result string
 
 // The results of a request about a group.
@@ -36,13 +36,13 @@ func (r Result) Wire() byte {
 	}
 }
 
-// Done gets the result of a change. It is called once: at once for a refusal, else by the writer after the commit. It
-// must not block.
+// Done receives the result of a change to a group. It is called exactly once: immediately if the request is rejected,
+// and otherwise by the writer when the write completes. It must not block.
 type Done func(result Result, reason string)
 
-// Messages of refusals.
+// These are the messages that clients receive when a request fails.
 const (
-	textCreateDenied = "You do not have permissions to create streams" // a delete is refused with this text too
+	textCreateDenied = "You do not have permissions to create streams" // also used when a delete is denied
 	textUpdateDenied = "You do not have permissions to update the subscription"
 	textReplayDenied = "You do not have permissions to replay messages"
 	textDenied       = "Access Denied"
@@ -65,7 +65,8 @@ func (s *Service) MayManage(u *access.User) bool {
 	return s.node.Access.Allowed(u, access.SettingsStream, access.Write)
 }
 
-// deny refuses a request of a user without the permission. Older versions have a message for each request.
+// deny rejects a request because the user lacks permission. Older EventStoreDB versions send the request-specific text,
+// and newer versions a generic message, so we do the same.
 func (s *Service) deny(done Done, text string) {
 	if s.node.Dialect.Generation >= core.Generation20 {
 		text = textDenied
@@ -73,8 +74,8 @@ func (s *Service) deny(done Done, text string) {
 	done(AccessDenied, text)
 }
 
-// checkStream returns the text that refuses a stream which cannot have groups, "" for the others. onLog says that
-// the request may mean a group on $all, which only those of gRPC can.
+// checkStream returns an error message for the client if the stream cannot have groups, and "" otherwise.
+// onLog is true for a gRPC request about a group on $all, which is the only way to manage such a group.
 func (s *Service) checkStream(stream string, onLog bool) string {
 	switch {
 	case onLog:
@@ -88,18 +89,19 @@ func (s *Service) checkStream(stream string, onLog bool) string {
 	}
 }
 
-// checkSettings returns the text that refuses the settings of a new or changed group, "" if they are valid. Stored
-// groups are not checked so strictly. To a read batch that is not smaller than the buffer, 20.10 never replies; here it
-// is refused.
+// checkSettings validates the settings in a create or update request. It returns an error message for the client, or
+// "" if they are valid. Groups that are loaded from the log are checked less strictly.
 func (s *Service) checkSettings(settings *groups.Settings) string {
 	g := s.node.Dialect.Generation
 	if settings.GRPC {
 		g = core.Generation2310
 	}
+
 	switch {
 	case g >= core.Generation2110 && settings.StartFrom < -1:
 		return textBadStart
 	case g >= core.Generation20 && settings.ReadBatch >= settings.Buffer:
+		// EventStoreDB 20.10 never replies to such a request. We reject it instead.
 		return textBadBatch
 	case settings.Log != nil:
 		return cmp.Or(s.checkLogSettings(settings), settings.Check())
@@ -114,13 +116,15 @@ func (s *Service) Create(u *access.User, settings *groups.Settings, done Done) {
 		s.deny(done, textCreateDenied)
 		return
 	}
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	badStream := s.checkStream(settings.Stream, settings.Log != nil)
 	switch wrong := s.checkSettings(settings); {
 	case badStream != "":
 		done(Failed, badStream)
-	case !s.Running(): // the new group would be stored in the place of those that are not loaded
+	case !s.Running(): // saving the configuration now would overwrite the stored groups that are not loaded yet
 		done(Failed, textNotRunning)
 	case s.byKey[Key(settings.Stream, settings.Group)] != nil:
 		done(AlreadyExists, "Group '"+settings.Group+"' already exists.")
@@ -135,15 +139,17 @@ func (s *Service) Create(u *access.User, settings *groups.Settings, done Done) {
 	}
 }
 
-// Update replaces a group by one with other settings. It continues from the last checkpoint, and forgets replayed
-// messages, as a real server does. A group on $all keeps its filter.
+// Update restarts a group with new settings, from its last checkpoint. As on EventStoreDB, replayed messages that are
+// still unfinished are lost. A group on $all keeps its filter.
 func (s *Service) Update(u *access.User, settings *groups.Settings, done Done) {
 	if !s.MayManage(u) {
 		s.deny(done, textUpdateDenied)
 		return
 	}
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	g := s.find(settings.Stream, settings.Group)
 	badStream := s.checkStream(settings.Stream, settings.Log != nil)
 	switch wrong := s.checkSettings(settings); {
@@ -160,7 +166,8 @@ func (s *Service) Update(u *access.User, settings *groups.Settings, done Done) {
 	}
 }
 
-// replace creates a group in the place of old, which may be nil.
+// replace starts a group with the given settings and saves the configuration. For an update, old is the group to stop
+// first. For a create, old is nil.
 func (s *Service) replace(u *access.User, old *group, settings *groups.Settings, done Done) {
 	if l := settings.Log; l != nil {
 		if l.FromEnd {
@@ -172,6 +179,7 @@ func (s *Service) replace(u *access.User, old *group, settings *groups.Settings,
 			l.Filter, l.Lossy = old.Settings().Log.Filter, old.Settings().Log.Lossy
 		}
 	}
+
 	if old != nil {
 		s.remove(old)
 	}
@@ -180,8 +188,10 @@ func (s *Service) replace(u *access.User, old *group, settings *groups.Settings,
 		done(Failed, core.TextReadFailed)
 		return
 	}
+
+	// Save the configuration first. Reading may write a checkpoint, which must not be stored without its group.
 	s.storeConfig(u, settings.Log != nil, done)
-	s.readForGroup(g) // it may write a checkpoint, which must not be stored without its group
+	s.readForGroup(g)
 }
 
 // Delete deletes a group on a stream, its checkpoint and its parked messages.
@@ -189,7 +199,7 @@ func (s *Service) Delete(u *access.User, stream, name string, done Done) {
 	s.delete(u, stream, name, false, done)
 }
 
-// DeleteOnLog is Delete for a group on $all.
+// DeleteOnLog deletes a group on $all, its checkpoint and its parked messages.
 func (s *Service) DeleteOnLog(u *access.User, name string, done Done) {
 	s.delete(u, access.AllStreams, name, true, done)
 }
@@ -204,13 +214,16 @@ func (s *Service) delete(u *access.User, stream, name string, onLog bool, done D
 		done(Failed, bad)
 		return
 	}
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	g := s.find(stream, name)
 	if g == nil || bad != "" {
 		done(DoesNotExist, noSuchGroup(name))
 		return
 	}
+
 	s.remove(g)
 	s.deleting[g.key]++
 	s.node.DeleteAsync(g.checkpoint, core.ExpectAny, func(*messages.AppendCompleted) {
@@ -221,5 +234,6 @@ func (s *Service) delete(u *access.User, stream, name string, onLog bool, done D
 		})
 	})
 	s.node.DeleteAsync(g.parked, core.ExpectAny, func(*messages.AppendCompleted) {})
+
 	s.storeConfig(u, onLog, done)
 }

@@ -13,10 +13,10 @@ type Member struct {
 	groups.Consumer
 	Session   any // the session of the consumer, compared with ==
 	group     *group
-	inSession *list.Element // its place in Service.bySession
+	inSession *list.Element // the member's element in its session's list of consumers, kept for fast removal
 }
 
-// maxConsumers bounds the consumers of a session.
+// maxConsumers limits how many consumers one client session may have, across all groups.
 const maxConsumers = 100_000
 
 // ConnectResult says whether a consumer was connected to a group.
@@ -25,10 +25,10 @@ type ConnectResult uint8
 // The results of Service.Connect.
 const (
 	Connected       ConnectResult = iota
-	ConnectedBefore               // the session already has a consumer of this group with this id, which stays
+	ConnectedBefore               // the group already has a consumer with this ID, which stays connected
 	NoGroup
 	GroupFull
-	FilterFailed // the error says why
+	FilterFailed // the group's filter has failed; the returned error has the cause
 )
 
 // Connect adds a consumer to a group. Before the consumer gets its first message, Connect calls confirm with the key of
@@ -36,6 +36,7 @@ const (
 func (s *Service) Connect(stream, name string, m *Member, confirm func(key string, again bool) error) (ConnectResult, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	g, others := s.find(stream, name), s.bySession[m.Session]
 	id := messages.ID(m.ID)
 	switch {
@@ -48,9 +49,11 @@ func (s *Service) Connect(stream, name string, m *Member, confirm func(key strin
 	case slices.ContainsFunc(s.byID[id], func(other *Member) bool { return other.group == g }):
 		return ConnectedBefore, confirm(g.key, true)
 	}
+
 	if err := confirm(g.key, false); err != nil {
 		return Connected, err
 	}
+
 	m.group = g
 	s.byID[id] = append(s.byID[id], m)
 	if others == nil {
@@ -58,6 +61,7 @@ func (s *Service) Connect(stream, name string, m *Member, confirm func(key strin
 		s.bySession[m.Session] = others
 	}
 	m.inSession = others.PushBack(m)
+
 	if g.Connect(&m.Consumer); g.faulted {
 		g.Unsubscribe(&m.Consumer)
 	}
@@ -65,11 +69,12 @@ func (s *Service) Connect(stream, name string, m *Member, confirm func(key strin
 	return Connected, nil
 }
 
-// Unsubscribe removes the consumers with an id, in any session.
+// Unsubscribe removes all consumers with the given ID, whichever session they belong to.
 func (s *Service) Unsubscribe(id messages.ID) {
 	if s.count.Load() == 0 {
 		return
 	}
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, m := range slices.Clone(s.byID[id]) {
@@ -78,7 +83,7 @@ func (s *Service) Unsubscribe(id messages.ID) {
 	}
 }
 
-// UnsubscribeLater removes a consumer soon. A Receiver may call it.
+// UnsubscribeLater removes the consumer asynchronously, so it is safe to call from a Receiver.
 func (m *Member) UnsubscribeLater() {
 	g := m.group
 	g.service.runLater(func() {
@@ -92,17 +97,21 @@ func (s *Service) DisconnectSession(session any) {
 	if s.count.Load() == 0 {
 		return
 	}
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	members := s.bySession[session]
 	if members == nil {
 		return
 	}
+
 	byGroup := make(map[*group][]*groups.Consumer)
 	for e := members.Front(); e != nil; e = e.Next() {
 		m := e.Value.(*Member)
 		byGroup[m.group] = append(byGroup[m.group], &m.Consumer)
 	}
+
 	for g, gone := range byGroup {
 		g.Disconnect(gone...)
 		s.readForGroup(g)
@@ -112,8 +121,7 @@ func (s *Service) DisconnectSession(session any) {
 // FilterError returns why the filter of the group has failed, or nil. Receiver.Drop calls it.
 func (m *Member) FilterError() error { return m.group.filterErr }
 
-// Dropped removes a consumer that its group has dropped. Receiver.Drop calls it. The caller has the lock of the
-// service.
+// Dropped unregisters a consumer that its group has dropped. Receiver.Drop calls it, with the service's lock held.
 func (m *Member) Dropped() {
 	s, id := m.group.service, messages.ID(m.ID)
 	is := func(other *Member) bool { return other == m }
@@ -122,6 +130,7 @@ func (m *Member) Dropped() {
 	} else {
 		delete(s.byID, id)
 	}
+
 	members := s.bySession[m.Session]
 	if members.Remove(m.inSession); members.Len() == 0 {
 		delete(s.bySession, m.Session)

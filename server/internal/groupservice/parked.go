@@ -1,6 +1,6 @@
 package groupservice
 
-// The names of the streams of a group have its key between these.
+// The names of a group's parked stream and checkpoint stream consist of the prefix, the group's key and a suffix.
 const (
 	streamPrefix     = "$persistentsubscription-"
 	parkedSuffix     = "-parked"

@@ -2,10 +2,11 @@ package groupservice
 
 import "slices"
 
-// Restart ends all groups and begins them again at their last checkpoints. Their consumers have to connect again.
+// Restart stops all groups and restarts them from their last checkpoints. Their consumers have to reconnect.
 func (s *Service) Restart() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	for _, old := range slices.Clone(s.entries) {
 		settings := *old.Settings()
 		s.remove(old)

@@ -17,17 +17,17 @@ import (
 	"github.com/goeventstore/eventstore/server/internal/store"
 )
 
-// Service runs the groups of persistent subscriptions. It passes events, acks and the time to the groups, and reads and
-// writes the log for them. What a group does is decided by package groups.
+// Service runs the persistent subscription groups. It feeds them events, acks and clock ticks, and reads and writes the
+// log on their behalf. Package groups decides what each group does.
 //
-// One lock guards all groups. It is held while a group decides and while pages are read, but never while somebody waits
-// for a client or for the writer. The goroutine of Run passes on what the writer has committed, and the time.
+// One lock guards all groups. It is held while a group's methods run and while pages are read, but never while waiting
+// for a client or for the writer. The goroutine that calls Run delivers new commits and clock ticks.
 type Service struct {
 	node    *core.Node
-	count   atomic.Int64 // the number of groups; without any, most calls return at once
-	running atomic.Bool  // between Load and EndAll
+	count   atomic.Int64 // the number of groups, readable without the lock so that calls can return early if it is 0
+	running atomic.Bool  // true after the stored groups are loaded, until all groups are stopped
 
-	// wake tells the goroutine of Run that there is something new. Senders do not block, and nobody closes it.
+	// wake signals the Run goroutine that there is work to do. Sends never block, and the channel is never closed.
 	wake chan struct{}
 	news news
 
@@ -35,37 +35,37 @@ type Service struct {
 	byKey        map[string]*group
 	topics       map[string]*topic
 	byID         map[messages.ID][]*Member
-	bySession    map[any]*list.List // of *Member
-	entries      []*group           // in the order of the stored configuration
-	deleting     map[string]int     // deletes of checkpoints, by group, that are not committed yet
-	configStored map[string]bool    // by stream: an event with groups was written, or will be
-	unfinished   []*group           // groups with more pages to read
+	bySession    map[any]*list.List // each client session's consumers, as a list of *Member
+	entries      []*group           // all groups, in the order of the stored configuration
+	deleting     map[string]int     // counts the uncommitted deletes of each group's checkpoint stream
+	configStored map[string]bool    // the configuration streams that have an event, or a write pending
+	unfinished   []*group           // groups that are waiting for the Run goroutine to read more pages
 }
 
-// topic is a stream with groups, or $all.
+// topic is a stream (or $all) together with the groups that subscribe to it.
 type topic struct {
 	stream string
 	groups []*group
-	next   int64 // the number of the next event for the groups, noNext after a tombstone and for $all
-	marked bool  // it is in news.written; the lock of news guards it
+	next   int64 // the next event number to pass to the groups; noNext for $all and after a hard delete
+	marked bool  // the topic is already queued as having new events; guarded by news.mu
 
-	nextInLog store.Position // for $all: where the next new event is
+	nextInLog store.Position // the log position from which to pass new events to the groups; used only for $all
 }
 
-// group is a group and the names of its streams.
+// group connects a group's state machine to the server: it performs the writes that the state machine asks for.
 type group struct {
 	*groups.Group
 	service            *Service
 	topic              *topic
 	key                string
-	parked, checkpoint string       // the names of its streams
-	filter             *core.Filter // of a group on $all
-	filterErr          error        // the filter has failed on an event, so the group has stopped before it
-	faulted            bool         // it cannot read from its start, see groups.LogSettings.BadStart
-	queued             bool         // it waits for its turn to read more pages
+	parked, checkpoint string       // the names of the streams for parked messages and for checkpoints
+	filter             *core.Filter // nil unless the group is on $all and has a filter
+	filterErr          error        // set if the filter failed on an event, which stops the group before that event
+	faulted            bool         // the group cannot read, because no record begins at its start position
+	queued             bool         // the group is already waiting for the Run goroutine to read more pages
 }
 
-// noNext is the next event of a deleted stream.
+// noNext is used in place of the next event number when there is none: for a hard-deleted stream, and for $all.
 const noNext = -1
 
 const maxGroups = 1000
@@ -82,14 +82,14 @@ func New(n *core.Node) *Service {
 	return s
 }
 
-// Running reports whether the service has loaded the stored groups, and not ended them. A node is the leader a moment
-// before it has loaded them.
+// Running reports whether the service has loaded the stored groups and has not stopped them since. It is briefly false
+// on a node that has just become the leader.
 func (s *Service) Running() bool { return s.running.Load() }
 
 // Count returns the number of groups.
 func (s *Service) Count() int { return int(s.count.Load()) }
 
-// find returns a group, nil if there is none.
+// find returns the group with the given name on the given stream, or nil if there is none.
 func (s *Service) find(stream, name string) *group {
 	g := s.byKey[Key(stream, name)]
 	if g == nil || g.Settings().Stream != stream {
@@ -98,17 +98,17 @@ func (s *Service) find(stream, name string) *group {
 	return g
 }
 
-// Key returns the name of a group that its consumers get.
+// Key returns the string that identifies a group, both in the service and to its consumers.
 func Key(stream, name string) string { return stream + "::" + name }
 
-// add creates a group. Other groups of the stream get the events first that are committed by now, because the new group
-// will read them as history.
+// add starts a group in memory, resuming from its stored checkpoint if there is one. It does not store the settings.
 func (s *Service) add(settings *groups.Settings) (*group, error) {
 	key := Key(settings.Stream, settings.Group)
 	g := &group{
 		service: s, key: key,
 		parked: ParkedStream(settings.Stream, settings.Group), checkpoint: streamPrefix + key + checkpointSuffix,
 	}
+
 	checkpoint, err := s.lastCheckpoint(g)
 	if err == nil && settings.Log != nil {
 		g.filter, err = CompileFilter(settings.Log.Filter)
@@ -116,11 +116,13 @@ func (s *Service) add(settings *groups.Settings) (*group, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	t := s.topics[settings.Stream]
 	if t == nil {
-		// The stream is watched before its end is read, so that no event is missed in between.
+		// Watch the stream before looking up its last event. Otherwise, an event committed in between would be missed.
 		t = &topic{stream: settings.Stream, next: noNext}
 		s.watchStream(t)
+
 		v := s.node.View()
 		t.nextInLog = store.Position{Commit: v.At + 1}
 		head, err := v.Store.Head(t.stream, v.At)
@@ -132,9 +134,12 @@ func (s *Service) add(settings *groups.Settings) (*group, error) {
 			t.next = head.Last + 1
 		}
 	} else {
+		// Bring the stream's existing groups up to date before the new group joins. The new group must not receive
+		// these events live, because it reads them as history.
 		s.deliverNewEvents(t, s.node.View())
 	}
 	g.topic = t
+
 	if l := settings.Log; l != nil {
 		if l.FromEnd && l.Lossy {
 			l.Start = t.nextInLog
@@ -149,32 +154,36 @@ func (s *Service) add(settings *groups.Settings) (*group, error) {
 		g.Group = groups.New(*settings, parseCheckpoint(checkpoint), g, time.Now)
 		g.Rules = s.node.Dialect.GroupRules()
 	}
+
 	t.groups = append(t.groups, g)
 	s.byKey[key] = g
 	s.entries = append(s.entries, g)
 	s.count.Store(int64(len(s.entries)))
-	core.Signal(s.wake) // Run starts its ticker
+	core.Signal(s.wake) // wake the Run goroutine so that it starts its ticker
 	return g, nil
 }
 
-// remove ends a group.
+// remove stops a group, drops its consumers and removes it from memory. Its stored data is not changed.
 func (s *Service) remove(g *group) {
 	g.Close()
+
 	is := func(other *group) bool { return other == g }
 	delete(s.byKey, g.key)
 	s.entries = slices.DeleteFunc(s.entries, is)
 	s.unfinished = slices.DeleteFunc(s.unfinished, is)
 	s.count.Store(int64(len(s.entries)))
+
 	if g.topic.groups = slices.DeleteFunc(g.topic.groups, is); len(g.topic.groups) == 0 {
 		s.unwatchStream(g.topic)
 	}
 }
 
-// Take returns messages of a group to a caller that is not a consumer, and false if there is no such group on a
-// stream.
+// Take returns up to n messages for a client that polls over HTTP. It returns false if the group does not exist or is
+// on $all.
 func (s *Service) Take(stream, name string, n, bytes int) (taken []groups.Taken, ok bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	g := s.find(stream, name)
 	if g == nil || g.Settings().Log != nil {
 		return nil, false
@@ -182,7 +191,7 @@ func (s *Service) Take(stream, name string, n, bytes int) (taken []groups.Taken,
 	return g.Take(n, bytes), true
 }
 
-// Ack acks messages of a consumer.
+// Ack passes a consumer's acks to the group with the given key.
 func (s *Service) Ack(key []byte, of messages.ID, ids []uuid.UUID) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -192,7 +201,7 @@ func (s *Service) Ack(key []byte, of messages.ID, ids []uuid.UUID) {
 	}
 }
 
-// Nak naks messages of a consumer.
+// Nak passes a consumer's nacks to the group with the given key.
 func (s *Service) Nak(key []byte, of messages.ID, ids []uuid.UUID, action groups.Action, text string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -206,6 +215,7 @@ func (s *Service) Nak(key []byte, of messages.ID, ids []uuid.UUID, action groups
 func (s *Service) Stats(stream, name string) (groups.Stats, bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	g := s.find(stream, name)
 	if g == nil {
 		return groups.Stats{}, false
@@ -217,6 +227,7 @@ func (s *Service) Stats(stream, name string) (groups.Stats, bool) {
 func (s *Service) AllStats(stream string) []groups.Stats {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	var all []groups.Stats
 	seen := make(map[*topic]bool)
 	for _, g := range s.entries {
@@ -231,10 +242,11 @@ func (s *Service) AllStats(stream string) []groups.Stats {
 	return all
 }
 
-// EndAll ends all groups and tells their consumers. The stored configuration, checkpoints and parked messages stay.
+// EndAll stops all groups and drops their consumers. The stored configuration, checkpoints and parked messages remain.
 func (s *Service) EndAll() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	s.running.Store(false)
 	for _, g := range slices.Clone(s.entries) {
 		s.remove(g)

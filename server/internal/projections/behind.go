@@ -8,18 +8,19 @@ import (
 	"github.com/goeventstore/eventstore/server/internal/store"
 )
 
-// The links of other projections say nothing about one that is stopped, or that is catching up after a stop. So its
-// position is stored in the stream $projections-NAME-position, in the same commit as those links. When it has caught
-// up, an event without a position follows. A projection that was never stopped has no such stream.
+// A projection that is stopped or catching up stores its position in the stream $projections-NAME-position, because the
+// links of the other projections do not show how far it got. The position is committed together with those links. A
+// projection that was never stopped has no such stream.
 const (
 	positionSuffix = "-position"
 	typePosition   = "$ProjectionPosition"
 )
 
-// bookmark is the content of such an event. The zero value stands for a projection that is not behind.
+// bookmark is the stored position of a projection that has fallen behind because it was stopped. Once the projection
+// has caught up, the zero value is stored.
 type bookmark struct {
 	Behind  bool  `json:"behind"`
-	Epoch   int64 `json:"epoch"` // a reset ends the bookmark
+	Epoch   int64 `json:"epoch"` // the projection's epoch; a reset starts a new epoch, which invalidates the bookmark
 	Commit  int64 `json:"commit"`
 	Prepare int64 `json:"prepare"`
 }
@@ -30,8 +31,8 @@ func (b bookmark) position() store.Position {
 
 func positionStream(id id) string { return streamPrefix + projections[id].name + positionSuffix }
 
-// addBookmarks adds the bookmarks that have changed to the batch, and returns those of all projections. atEnd says that
-// the batch reaches the end of the log.
+// addBookmarks adds an event to the batch for each projection whose stored position needs updating. It returns the new
+// bookmarks of all projections. atEnd is true if the batch reaches the end of the log.
 func (p *Projector) addBookmarks(atEnd bool) [projectionsCount]bookmark {
 	all := p.bookmarks
 	for i := range all {
@@ -46,6 +47,7 @@ func (p *Projector) addBookmarks(atEnd bool) [projectionsCount]bookmark {
 			next := laterOf(s.from, p.next)
 			all[i] = bookmark{true, s.epoch, next.Commit, next.Prepare}
 		}
+
 		if all[i] != p.bookmarks[i] {
 			data, _ := json.Marshal(all[i]) //nolint:errchkjson // it has only numbers and a bool
 			p.batch.Links = append(p.batch.Links, core.Link{Stream: positionStream(id(i)), Type: typePosition, Data: data})
@@ -54,7 +56,8 @@ func (p *Projector) addBookmarks(atEnd bool) [projectionsCount]bookmark {
 	return all
 }
 
-// lastBookmark returns the bookmark of a projection as of a commit. Other events in its stream do not count.
+// lastBookmark returns the latest position that a projection has stored, as of the commit at. It skips any other events
+// in the position stream.
 func (p *Projector) lastBookmark(id id, at int64) (last bookmark, err error) {
 	stream := positionStream(id)
 	head, err := p.node.Store.Head(stream, at)

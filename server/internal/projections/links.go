@@ -16,29 +16,29 @@ import (
 	"github.com/goeventstore/eventstore/server/internal/store"
 )
 
-// id is a system projection.
+// id identifies one of the system projections.
 type id int
 
 const (
-	byStream        id = iota // $streams has the first event of each stream
-	byCategory                // $by_category has the events of each category
-	categoryStreams           // $stream_by_category has the streams of each category
-	byType                    // $by_event_type has the events of each type
-	byCorrelation             // $by_correlation_id has the events with each correlation id; from 5.0 on
+	byStream        id = iota // $streams links to the first event of every stream
+	byCategory                // $by_category links to the events of each category
+	categoryStreams           // $stream_by_category lists the streams of each category
+	byType                    // $by_event_type links to the events of each type
+	byCorrelation             // $by_correlation_id links to the events with each correlation ID; since 5.0
 	projectionsCount
 )
 
-// projection describes the links of a system projection.
+// projection describes the streams and links that a system projection writes.
 type projection struct {
 	name   string
-	prefix string // of the index streams; for $streams it is the complete name
-	typ    string // the type of the links
-	// The beginning of their metadata: $v with the number of the projection. The epoch, the version of the projection and
-	// that of the format follow. From 5.0 on some numbers are different.
+	prefix string // the common prefix of the index streams' names; for $streams, the whole name
+	typ    string // the event type of the links
+	// The metadata of every link begins with one of these prefixes, which contain the projection's number. EventStoreDB
+	// 5.0 renumbered some projections, so the second prefix is for 5.0 and later.
 	start, newerStart string
 }
 
-// projections has the system projections in the order of a real server.
+// projections lists the system projections in the same order as EventStoreDB.
 var projections = [projectionsCount]projection{
 	byStream:        {"$streams", "$streams", core.TypeLink, `{"$v":"1:`, `{"$v":"1:`},
 	byCategory:      {"$by_category", "$ce-", core.TypeLink, `{"$v":"2:`, `{"$v":"3:`},
@@ -47,37 +47,39 @@ var projections = [projectionsCount]projection{
 	byCorrelation:   {"$by_correlation_id", "$bc-", core.TypeLink, `{"$v":"5:`, `{"$v":"5:`},
 }
 
-// has reports whether servers of the dialect have a projection.
+// has reports whether a projection exists in the EventStoreDB version that the server emulates.
 func (p *Projector) has(id id) bool { return id != byCorrelation || p.isNewer() }
 
 func (p *Projector) isNewer() bool { return p.node.Dialect.Generation >= core.Generation50 }
 
 const (
-	// typeStreamReference is the type of events that name a stream.
+	// typeStreamReference is the type of an event whose data is the name of a stream.
 	typeStreamReference = "$@"
-	// typeDeleted is the type under which $et- has events that delete a stream.
+	// typeDeleted is the event type under which stream deletions are indexed, so they appear in $et-$deleted.
 	typeDeleted = "$deleted"
 )
 
-// source is an event that gets links.
+// source describes an event that is being indexed, with everything needed to build its links.
 type source struct {
-	record      *store.Record // the event, or the link to it
-	event       *store.Record // the event, or the target of the link; nil if there is none
-	owner       string        // the stream; for metadata, the stream that they belong to
-	deletes     bool          // the event deletes the owner
-	correlation string        // $correlationId in its metadata
+	record      *store.Record // the record as it appears in the log; it may itself be a link
+	event       *store.Record // the record itself or, for a link, its target; nil if the target is missing
+	owner       string        // the record's stream or, for stream metadata, the stream that it describes
+	deletes     bool          // the event marks the owner stream as deleted
+	correlation string        // the $correlationId from the event's metadata, or ""
 }
 
-// isIndexed reports whether a record may get links. Events of system streams get none. The metadata of user streams do.
+// isIndexed reports whether a record is eligible for indexing. Events of user streams and of their metadata streams are
+// eligible, and events of system streams are not.
 func isIndexed(r *store.Record) bool {
 	return r.Kind == store.Event && !strings.HasPrefix(strings.TrimPrefix(r.Stream, store.MetastreamPrefix), "$")
 }
 
-// index adds the links for a record to the batch.
+// index adds the links that the projections write for a log record to the current batch.
 func (p *Projector) index(r *store.Record) error {
 	if !isIndexed(r) {
 		return nil
 	}
+
 	owner, isMeta := strings.CutPrefix(r.Stream, store.MetastreamPrefix)
 	s := source{record: r, event: r, owner: owner}
 	if p.node.Dialect.IsLink(r) {
@@ -87,6 +89,7 @@ func (p *Projector) index(r *store.Record) error {
 		}
 		s.event = target
 	}
+
 	if s.event != nil {
 		var ok bool
 		if s.deletes, ok = isDelete(p.node.Dialect, s.event, isMeta); !ok {
@@ -94,12 +97,13 @@ func (p *Projector) index(r *store.Record) error {
 		}
 		s.correlation = correlationOf(p.node.Dialect, s.event)
 	}
+
 	p.link(&s)
 	return nil
 }
 
-// follow returns the target of a link, nil if there is none. It returns false if the link is not indexed: its target
-// stream does not exist, or its metadata are not a JSON object.
+// follow returns the event that a link points to, or nil if that event is missing. ok is false if the link must not be
+// indexed: its target stream is missing or deleted, or its metadata is not a JSON object.
 func (p *Projector) follow(r *store.Record) (target *store.Record, ok bool, err error) {
 	var e messages.EventRecord
 	if err := e.Decode(r.Encoded, nil); err != nil {
@@ -111,11 +115,13 @@ func (p *Projector) follow(r *store.Record) (target *store.Record, ok bool, err 
 			return nil, false, nil
 		}
 	}
+
 	number, stream, ok := core.ParseLink(e.Data)
 	if !ok || number < -1 {
 		return nil, true, nil
 	}
-	// The log is read as of the link, so that the result does not depend on how late the projector is.
+
+	// Read the target as of the link's commit. Otherwise, the result would depend on how far behind the projector is.
 	v := p.node.View()
 	v.At = r.Commit
 	result, target, err := v.Event(stream, number)
@@ -125,8 +131,8 @@ func (p *Projector) follow(r *store.Record) (target *store.Record, ok bool, err 
 	return target, result != messages.ReadEventNoStream && result != messages.ReadEventStreamDeleted, err
 }
 
-// isDelete reports whether an event deletes its stream or, for metadata, the stream that they belong to. It returns
-// false for ok if the metadata are invalid. A real server does not index them.
+// isDelete reports whether an event marks a stream as deleted, either as a tombstone or as soft-delete metadata. ok is
+// false for invalid metadata. EventStoreDB does not index such an event, so the caller skips it too.
 func isDelete(d *core.Rules, r *store.Record, isMeta bool) (deletes, ok bool) {
 	if !isMeta {
 		return r.Type == core.TypeStreamDeleted, true
@@ -134,16 +140,17 @@ func isDelete(d *core.Rules, r *store.Record, isMeta bool) (deletes, ok bool) {
 	if r.Type != core.TypeMetadata {
 		return false, true
 	}
+
 	var e messages.EventRecord
 	if err := e.Decode(r.Encoded, nil); err != nil {
 		return false, false
 	}
-	e.ContentType = 1 // the metadata count even if the event does not say that they are JSON
+	e.ContentType = 1 // parse the metadata as JSON even if the event is not flagged as JSON
 	m := d.ParseMetadata(&e)
 	return m.TruncateBefore == d.SoftDeleteNumber(), m != core.NoMetadata
 }
 
-// link adds the links of all projections for an event.
+// link adds an event's links to the current batch, at most one for each projection.
 func (p *Projector) link(s *source) {
 	r, e := s.record, s.event
 	for id := range projectionsCount {
@@ -151,12 +158,14 @@ func (p *Projector) link(s *source) {
 			p.seen[id]++
 		}
 	}
+
 	if r.Number == 0 {
 		p.add(byStream, "", "", s, func(b []byte) []byte { return appendLinkData(b, 0, r.Stream) })
 	}
 	if category := categoryOf(r.Stream); category != "" && r.Number == 0 {
 		p.add(categoryStreams, category, "", s, func(b []byte) []byte { return append(b, r.Stream...) })
 	}
+
 	origin := r.Stream
 	if s.deletes {
 		origin = s.owner
@@ -166,22 +175,24 @@ func (p *Projector) link(s *source) {
 			switch {
 			case e == nil:
 				return append(b, "-1@"...)
-			case e.Type == core.TypeLink: // the target is a link too, or the event only has the type of one
+			case e.Type == core.TypeLink: // a link to a link, or an ordinary event with the link type: copy its data
 				return append(b, core.EventData(e.Encoded)...)
 			default:
 				return appendLinkData(b, e.Number, e.Stream)
 			}
 		})
 	}
+
 	if r.Type != core.TypeLink {
 		typ := r.Type
 		if s.deletes {
 			typ = typeDeleted
 		}
-		// Links to metadata name the stream that they belong to, not the metastream.
+		// For a metadata event, the link names the stream that the metadata describes, not the metadata stream.
 		p.add(byType, typ, "", s, func(b []byte) []byte { return appendLinkData(b, r.Number, s.owner) })
 	}
-	// A link to an event of another stream is not indexed.
+
+	// $by_correlation_id skips links that point into another stream.
 	if e != nil && e.Stream == r.Stream && e.Type != core.TypeLink && p.wants(byCorrelation, r) {
 		if correlation, ok := correlationToIndex(p.node.Dialect, e); ok {
 			p.add(byCorrelation, correlation, "", s, func(b []byte) []byte { return appendLinkData(b, e.Number, e.Stream) })
@@ -203,15 +214,19 @@ func appendLinkData(b []byte, number int64, stream string) []byte {
 	return append(b, stream...)
 }
 
-// add adds a link to the batch. If origin is set, it is part of the metadata.
+// add appends one link to the current batch, unless the projection is stopped or has already indexed the event. name
+// selects the index stream, and data appends the link's data. A non-empty origin is stored as $o in the metadata.
 func (p *Projector) add(id id, name, origin string, s *source, data func([]byte) []byte) {
 	if !p.wants(id, s.record) {
 		return
 	}
+
 	b := p.batch.buf
 	start := len(b)
 	b = data(b)
 	end := len(b)
+
+	// The metadata starts with "$v":"PROJECTION:EPOCH:VERSION:FORMAT", as on EventStoreDB.
 	if p.isNewer() {
 		b = append(b, projections[id].newerStart...)
 	} else {
@@ -225,10 +240,12 @@ func (p *Projector) add(id id, name, origin string, s *source, data func([]byte)
 	} else {
 		b = append(b, '3')
 	}
+
 	b = append(b, `","$c":`...)
 	b = strconv.AppendInt(b, s.record.Commit, 10)
 	b = append(b, `,"$p":`...)
 	b = strconv.AppendInt(b, s.record.Prepare, 10)
+
 	if origin != "" {
 		b = append(b, `,"$o":`...)
 		b = dotnet.AppendQuoted(b, origin)
@@ -252,6 +269,7 @@ func (p *Projector) add(id id, name, origin string, s *source, data func([]byte)
 		b = dotnet.AppendQuoted(b, s.correlation)
 	}
 	b = append(b, '}')
+
 	p.batch.buf = b
 	p.batch.Links = append(p.batch.Links, core.Link{
 		Stream: p.names.of(id, name), Type: projections[id].typ, Data: b[start:end:end], Metadata: b[end:len(b):len(b)], Epoch: epoch,
@@ -269,12 +287,13 @@ func appendUUID(b []byte, id uuid.UUID) []byte {
 // correlationKey is the key of the correlation id in the metadata of an event.
 const correlationKey = "$correlationId"
 
-// correlationToIndex returns the correlation id under which $by_correlation_id has an event. The metadata must be a
-// JSON object, but the event need not say that it is JSON. Of two equal keys the last one counts.
+// correlationToIndex returns the correlation ID under which $by_correlation_id indexes an event. The event's metadata
+// must be a JSON object, but the event does not have to be flagged as JSON.
 func correlationToIndex(d *core.Rules, r *store.Record) (correlation string, ok bool) {
 	if !bytes.Contains(r.Encoded, []byte(correlationKey)) {
 		return "", false
 	}
+
 	var e messages.EventRecord
 	if err := e.Decode(r.Encoded, nil); err != nil {
 		return "", false
@@ -283,6 +302,8 @@ func correlationToIndex(d *core.Rules, r *store.Record) (correlation string, ok 
 	if !m.Is(dotnet.Object) {
 		return "", false
 	}
+
+	// If the key appears more than once, the last value wins.
 	for m.Is(dotnet.Member) {
 		if m.Text != correlationKey {
 			if !m.SkipValue() {
@@ -290,6 +311,7 @@ func correlationToIndex(d *core.Rules, r *store.Record) (correlation string, ok 
 			}
 			continue
 		}
+
 		correlation = m.ReadText()
 		switch m.Kind {
 		case dotnet.Text, dotnet.Integer, dotnet.Number, dotnet.Boolean:
@@ -303,21 +325,22 @@ func correlationToIndex(d *core.Rules, r *store.Record) (correlation string, ok 
 	return correlation, ok && m.Kind == dotnet.ObjectEnd && m.Ends()
 }
 
-// correlationOf returns the value of $correlationId in the metadata of an event as a string, or "". The links for the
-// event get it too.
+// correlationOf returns the $correlationId in an event's metadata, or "". The value is copied into the event's links.
 func correlationOf(d *core.Rules, r *store.Record) string {
 	if !bytes.Contains(r.Encoded, []byte(correlationKey)) {
 		return ""
 	}
+
 	var e messages.EventRecord
 	if err := e.Decode(r.Encoded, nil); err != nil || e.ContentType != 1 {
 		return ""
 	}
-	// If the key is there twice, the first one counts.
 	m := d.JSON(dotnet.NewTextReader(e.Metadata))
 	if !m.Is(dotnet.Object) {
 		return ""
 	}
+
+	// If the key appears more than once, the first value wins.
 	for m.Is(dotnet.Member) {
 		if m.Text == correlationKey {
 			return m.ReadText()
@@ -329,32 +352,34 @@ func correlationOf(d *core.Rules, r *store.Record) string {
 	return ""
 }
 
-// writtenLink is a link that a projection has written.
+// writtenLink describes a link found in the log that a system projection wrote.
 type writtenLink struct {
 	by    id
 	epoch int64
-	cause store.Position // of the event that it was written for
-	// newer says that the link is of a dialect from 5.0 on, where $by_correlation_id ran too. It is false if links of
-	// older dialects look the same.
+	cause store.Position // the position of the event that the link indexes
+	// newer is true if the link's format proves that the server was emulating 5.0 or later, and so was also running
+	// $by_correlation_id. It is false if older versions write the same format.
 	newer bool
 }
 
-// asLink returns a record as a link that a projection has written.
+// asLink parses a log record as a link written by a system projection. It returns false for any other record.
 func asLink(r *store.Record) (link writtenLink, ok bool) {
 	for i := range projections {
 		p := &projections[i]
 		if r.Kind != store.Event || r.Type != p.typ || !strings.HasPrefix(r.Stream, p.prefix) {
 			continue
 		}
+
+		// Users can write to index streams too, with arbitrary metadata, so the stream name alone proves nothing.
 		var e messages.EventRecord
 		var m struct {
 			Commit  *int64 `json:"$c"`
 			Prepare *int64 `json:"$p"`
 		}
-		// Users may write to index streams too, with any metadata.
 		if e.Decode(r.Encoded, nil) != nil {
 			continue
 		}
+
 		older, newer := bytes.HasPrefix(e.Metadata, []byte(p.start)), bytes.HasPrefix(e.Metadata, []byte(p.newerStart))
 		epoch, stamped := core.LinkEpoch(e.Metadata)
 		if (older || newer) && stamped && json.Unmarshal(e.Metadata, &m) == nil && m.Commit != nil && m.Prepare != nil && *m.Commit < r.Commit {

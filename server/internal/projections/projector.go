@@ -12,46 +12,47 @@ import (
 	"github.com/goeventstore/eventstore/server/internal/store"
 )
 
-// Projector writes the index streams of the system projections. It reads the log, makes the links for each event, and
-// sends them to the writer in batches. Events that are not indexed yet stay in the log, so that a late projector uses
-// no memory, and the writer never waits for it.
+// Projector writes the index streams of the system projections. It reads the log, builds the links for each event, and
+// sends them to the writer in batches. The log itself is the queue, so a projector that falls behind needs no extra
+// memory, and the writer never waits for it.
 //
-// All links of an event are committed together, in the order of the log. So the metadata of the last link say where to
-// continue, see resume. Only a projection that was stopped stores its position, see bookmark.
+// All links for an event are committed together, in log order. After a restart, the metadata of the last link therefore
+// shows where to continue (see resume). Only a projection that was stopped stores its position (see bookmark).
 type Projector struct {
 	node  *core.Node
-	limit int            // the number of links in a batch
-	next  store.Position // the position of the next record
+	limit int            // a batch is full when it has this many links
+	next  store.Position // the log position of the next record to index
 	batch pendingBatch
 	names indexNames
 	seen  [projectionsCount]int64 // how many events each projection has seen in the current batch
 
-	bookmarks [projectionsCount]bookmark // as they are stored
+	bookmarks [projectionsCount]bookmark // the last stored position of each projection that is behind
 
 	holds store.Holds
 
-	// wake tells the projector that the log has new events. Senders do not block, and nobody closes it.
+	// wake signals the Run goroutine that there is work to do. Sends never block, and the channel is never closed.
 	wake chan struct{}
 
 	mu              sync.Mutex
-	indexed         int64         // all events up to this position have their links
-	changed         chan struct{} // closed and replaced when indexed has changed
+	indexed         int64         // all events up to this commit position have been indexed
+	changed         chan struct{} // closed and replaced to wake the waiters whenever indexing advances
 	switches        [projectionsCount]switchState
-	switchesChanged bool // a projection was switched or reset since applySwitches
+	switchesChanged bool // a request to start, stop or reset a projection has not been applied yet
 }
 
-// Limits of a batch. The writer needs some milliseconds for a full one, and never has more than one.
+// These limits keep a batch of links small enough for the writer to commit in a few milliseconds. Only one batch is in
+// flight at a time.
 const (
 	maxLinks     = 4096
 	maxLinkBytes = 1 << 20
 )
 
-// pendingBatch is a batch of links that is sent to the writer. Its buffers are reused.
+// pendingBatch collects links for the writer and receives the writer's reply. Its buffers are reused between batches.
 type pendingBatch struct {
 	core.LinkBatch
-	buf    []byte        // the memory that the links refer to
+	buf    []byte        // backing storage for the data and metadata of the links
 	done   chan struct{} // receives a value when the writer has replied
-	failed bool          // the batch was not committed; valid after done
+	failed bool          // the commit failed; valid only after a receive from done
 }
 
 // Reply implements core.Requester.
@@ -81,13 +82,13 @@ func New(n *core.Node) *Projector {
 func (p *Projector) Committed(streams []string) {
 	if hasReset(streams) {
 		p.mu.Lock()
-		p.switchesChanged, p.indexed = true, -1 // Wait has to wait until the projection has caught up
+		p.switchesChanged, p.indexed = true, -1 // make Wait block until the reset projection has caught up
 		p.mu.Unlock()
 	}
 	core.Signal(p.wake)
 }
 
-// Hold keeps the events that are committed from now on without links, until release is called.
+// Hold postpones the indexing of events that are committed from now on, until release is called.
 func (p *Projector) Hold() (release func()) {
 	end := p.holds.Add(p.node.Store)
 	return func() {
@@ -107,18 +108,21 @@ func (p *Projector) Run() {
 				return
 			}
 		}
+
 		if more, err = p.step(); errors.Is(err, core.ErrNotStored) {
 			if more, err = true, p.pause(); err == nil && p.node.InCluster() {
 				err = p.begin()
 			}
 		}
 	}
+
 	if !errors.Is(err, core.ErrClosed) {
 		p.node.Log.LogAttrs(context.Background(), slog.LevelError, "system projections failed", slog.Any("err", err))
 	}
 }
 
-// begin finds the position to continue from. In a cluster it first waits until this node is the leader.
+// begin determines the log position at which indexing resumes. In a cluster, it first waits until this node is the
+// leader.
 func (p *Projector) begin() error {
 	if p.node.InCluster() {
 		for p.batch.Term = p.node.Leadership(); p.batch.Term == 0; p.batch.Term = p.node.Leadership() {
@@ -130,22 +134,26 @@ func (p *Projector) begin() error {
 	return p.resume()
 }
 
-// step writes the links for one batch of records, and reports whether there are more records. A hold stops it only at
-// a record that would be indexed, so that Wait does not wait for the links of earlier events to be released.
+// step indexes one batch of log records, and reports whether more records are ready to be indexed.
 func (p *Projector) step() (more bool, err error) {
 	if err := p.applySwitches(); err != nil {
 		return false, err
 	}
+
 	from := p.next
 	at := p.node.Store.Tip().Commit
 	limit, held := p.holds.Limit(), false
+
 	p.seen = [projectionsCount]int64{}
 	p.batch.Links, p.batch.buf = p.batch.Links[:0], p.batch.buf[:0]
 	if cap(p.batch.buf) > 2*maxLinkBytes {
-		p.batch.buf = nil // do not keep a buffer that a long name has made large
+		p.batch.buf = nil // free a buffer that grew unusually large because of a long name
 	}
+
 	var failed error
 	err = p.node.View().LendingStore().Log(p.next, at, func(r *store.Record) bool {
+		// While indexing is on hold, stop only at an event that would get links. If we also stopped at other records,
+		// such as our own links, Wait would block although all earlier events are indexed.
 		if held = r.Commit > limit && isIndexed(r); held {
 			at = r.Commit - 1
 			return false
@@ -153,6 +161,7 @@ func (p *Projector) step() (more bool, err error) {
 		if more = len(p.batch.Links) >= p.limit || len(p.batch.buf) >= maxLinkBytes; more {
 			return false
 		}
+
 		failed = p.index(r)
 		p.next = r.Position().Next()
 		return failed == nil
@@ -160,6 +169,7 @@ func (p *Projector) step() (more bool, err error) {
 	if err == nil {
 		err = failed
 	}
+
 	if err == nil && len(p.batch.Links) > 0 {
 		bookmarks := p.addBookmarks(!more && !held)
 		if err = p.write(); err != nil {
@@ -188,7 +198,7 @@ func (p *Projector) write() error {
 	}
 }
 
-// storeAgain is the pause before links are written again that could not be stored.
+// storeAgain is how long the projector waits before retrying a failed write or checking for leadership again.
 const storeAgain = time.Second
 
 func (p *Projector) pause() error {
@@ -200,11 +210,13 @@ func (p *Projector) pause() error {
 	}
 }
 
-// indexedTo records the progress. all says that the batch reached at, which is the end of the log unless the next
-// event is held.
+// indexedTo publishes the progress of a committed batch: it updates each projection's statistics and wakes the callers
+// of Wait. all is true if the batch covered the log up to at. held is true if indexing is on hold after at, and
+// otherwise at is the end of the log.
 func (p *Projector) indexedTo(at int64, all, held bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	for i := range p.switches {
 		s := &p.switches[i]
 		s.events += p.seen[i]
@@ -215,6 +227,7 @@ func (p *Projector) indexedTo(at int64, all, held bool) {
 			s.position = max(s.position, p.next.Commit)
 		}
 	}
+
 	if all && !p.switchesChanged && at > p.indexed {
 		p.indexed = at
 		close(p.changed)
@@ -222,7 +235,7 @@ func (p *Projector) indexedTo(at int64, all, held bool) {
 	}
 }
 
-// Wait waits until all events that are committed now have their links.
+// Wait blocks until all events that were committed before the call have been indexed.
 func (p *Projector) Wait(ctx context.Context) error {
 	for at := p.node.Store.Tip().Commit; ; {
 		p.mu.Lock()
@@ -231,6 +244,7 @@ func (p *Projector) Wait(ctx context.Context) error {
 		if indexed >= at {
 			return nil
 		}
+
 		select {
 		case <-changed:
 		case <-ctx.Done():
@@ -241,10 +255,10 @@ func (p *Projector) Wait(ctx context.Context) error {
 	}
 }
 
-// indexNames keeps the names of index streams, so that they are not built again for each link.
+// indexNames caches the names of index streams, such as $ce-orders, to avoid allocating a string for every link.
 type indexNames [len(projections)]map[string]string
 
-// maxIndexNames bounds the names of a projection. All are forgotten when there are more.
+// maxIndexNames limits how many stream names are cached per projection. A full cache is cleared.
 const maxIndexNames = 10_000
 
 func (n *indexNames) of(p id, name string) string {

@@ -10,18 +10,19 @@ import (
 	"github.com/goeventstore/eventstore/server/internal/store"
 )
 
-// A reset is an event in the stream $projections-NAME-resets, so it survives restarts and elections. It begins an
-// epoch, in which the projection indexes the whole log again. Links have their epoch in their metadata, and the writer
-// truncates an index stream before its first link of a new epoch.
+// A reset is stored as an event in the stream $projections-NAME-resets, so that it survives restarts and elections.
+// Each reset starts a new epoch, in which the projection reindexes the whole log. Links carry their epoch in their
+// metadata, and the writer truncates an index stream before appending the first link of a new epoch.
 const (
 	streamPrefix = "$projections-"
 	resetsSuffix = "-resets"
 	typeReset    = "$ProjectionReset"
 
-	firstEpoch = -1 // of a projection that was never reset
+	firstEpoch = -1 // the epoch of a projection that has never been reset
 )
 
-// Reset makes a projection, which has to exist, write all its links again. A stopped one does so when it is started.
+// Reset makes a projection rewrite all its links. The projection must exist. If it is stopped, it rewrites them once it
+// is started.
 func (p *Projector) Reset(name string) error {
 	result, err := p.node.WriteEvent(streamPrefix+name+resetsSuffix, core.ExpectAny, core.JSONEvent(typeReset, []byte("{}")))
 	if err == nil && result != messages.Success {
@@ -30,29 +31,30 @@ func (p *Projector) Reset(name string) error {
 	return err
 }
 
-// hasReset reports whether a projection was reset by a commit with events of these streams.
+// hasReset reports whether any of the streams is a stream in which projection resets are recorded.
 func hasReset(streams []string) bool {
 	return slices.ContainsFunc(streams, func(s string) bool {
 		return strings.HasPrefix(s, streamPrefix) && strings.HasSuffix(s, resetsSuffix)
 	})
 }
 
-// lastReset returns the epoch of a projection as of a commit, and the position at which it began. As on a real server,
-// the first reset begins the epoch 2.
+// lastReset returns a projection's epoch as of the commit at, and the position of the reset that started the epoch.
 func (p *Projector) lastReset(id id, at int64) (epoch int64, began store.Position, err error) {
 	stream := streamPrefix + projections[id].name + resetsSuffix
 	head, err := p.node.Store.Head(stream, at)
 	if err != nil || head.Last < 0 {
 		return firstEpoch, began, err
 	}
+
 	err = p.node.Store.Events(stream, head.Last, head.Last, at, func(r *store.Record) bool {
 		began = r.Position()
 		return false
 	})
+	// On EventStoreDB, the first reset starts epoch 2, so we number epochs the same way.
 	return head.Last + 2, began, err
 }
 
-// applyResets moves the projections that were reset to the beginning of the log. The caller has the lock.
+// applyResets rewinds each newly reset projection to the start of the log. The caller must hold p.mu.
 func (p *Projector) applyResets() error {
 	at := p.node.Store.Tip().Commit
 	for i := range p.switches {
@@ -64,6 +66,7 @@ func (p *Projector) applyResets() error {
 		if epoch == s.epoch || !p.has(id(i)) {
 			continue
 		}
+
 		if s.runs {
 			p.goBackTo(store.Position{})
 		}

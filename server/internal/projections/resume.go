@@ -2,19 +2,21 @@ package projections
 
 import "github.com/goeventstore/eventstore/server/internal/store"
 
-// resume finds out from the last links in the log where each projection continues. Whether one was stopped is not
-// stored.
+// resume works out where each projection continues after a restart, from the last links in the log. It does not restore
+// whether a projection was stopped, because that is not stored.
 //
-// A projection continues after the event of its own last link. If that link is older than the newest event that has any
-// link, it continues after that event instead, so that a start reads only the end of the log. There are three exceptions:
+// A projection normally continues after the event that its own last link indexes. To keep startup fast, only the end of
+// the log is scanned, back to the newest event that any projection has indexed. A projection without a link in that
+// range continues after that event. There are three exceptions:
 //
-//   - A projection that was stopped, and has not caught up since, continues at its bookmark.
-//   - A projection that was reset may still be catching up. Its last link is searched back to the reset, and without one it
-//     begins with the first event.
-//   - Dialects up to 4.1 do not have $by_correlation_id, and earlier versions of this package had it in no dialect. So for
-//     this projection only the links of newer dialects count.
+//   - A projection that was stopped, and has not caught up since, continues at its stored position.
+//   - A projection that was reset may still be catching up, so the scan looks for its last link as far back as the
+//     reset. If there is no link, the projection starts at the first event.
+//   - For $by_correlation_id, only links written while emulating 5.0 or later count. The projection does not exist up
+//     to 4.1, and earlier releases of this package did not run it at all.
 func (p *Projector) resume() error {
 	at := p.node.Store.Tip().Commit
+
 	var s search
 	s.needsNewer = p.has(byCorrelation)
 	for i := range s.of {
@@ -27,11 +29,14 @@ func (p *Projector) resume() error {
 		}
 		s.of[i].bookmark = p.bookmarks[i]
 	}
+
 	if err := p.node.Store.LogBackward(store.Position{Commit: at + 1}, at, s.visit); err != nil {
 		return err
 	}
+
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	p.next = s.newest
 	for i := range p.switches {
 		state := &p.switches[i]
@@ -42,21 +47,21 @@ func (p *Projector) resume() error {
 	return nil
 }
 
-// search reads the log backward for resume.
+// search collects the state of a backward scan of the log, which finds where each projection left off.
 type search struct {
 	of [projectionsCount]struct {
 		epoch int64
-		reset store.Position // where the epoch began
-		after store.Position // after the event of its last link in this epoch; zero until that is found
+		reset store.Position // the position of the reset that started the current epoch
+		after store.Position // just past the last event that the projection indexed in this epoch; zero until found
 
 		bookmark bookmark
 	}
-	newest      store.Position // after the newest event that has a link
-	newestNewer store.Position // the same for the links of dialects from 5.0 on
+	newest      store.Position // just past the newest event that any projection has indexed
+	newestNewer store.Position // just past the newest event known to be indexed while emulating 5.0 or later
 	needsNewer  bool
 }
 
-// visit examines a record, and reports whether earlier ones matter. A link always follows its event.
+// visit examines one record of the backward scan, and reports whether the scan must continue.
 func (s *search) visit(r *store.Record) (more bool) {
 	if link, ok := asLink(r); ok {
 		after := link.cause.Next()
@@ -67,6 +72,9 @@ func (s *search) visit(r *store.Record) (more bool) {
 			s.newestNewer = laterOf(s.newestNewer, after)
 		}
 	}
+
+	// A link always comes after its event in the log. So once the scan is past the newest indexed event, it cannot find
+	// a link to a newer event.
 	passed := func(p store.Position) bool { return r.Position().Before(p) }
 	more = !passed(s.newest) || s.needsNewer && !passed(s.newestNewer)
 	for _, own := range s.of {
@@ -75,11 +83,13 @@ func (s *search) visit(r *store.Record) (more bool) {
 	return more
 }
 
-// start returns where a projection continues.
+// start returns the log position at which a projection resumes, based on the completed scan.
 func (s *search) start(id id) store.Position {
 	switch own := s.of[id]; {
 	case own.bookmark.Behind && own.bookmark.Epoch == own.epoch:
-		return laterOf(own.bookmark.position(), own.after) // a release without bookmarks may have written links since
+		// An older release that ignores the stored position may have written more links since, so use the later
+		// position.
+		return laterOf(own.bookmark.position(), own.after)
 	case own.after != (store.Position{}) || own.epoch != firstEpoch:
 		return own.after
 	case id == byCorrelation:

@@ -7,36 +7,38 @@ import (
 	"github.com/goeventstore/eventstore/server/internal/store"
 )
 
-// switchState says whether a projection runs. It is not stored: after a restart all projections run, unless
-// the server stops them before Run.
+// switchState holds a projection's run state and statistics. It is kept only in memory, so after a restart all
+// projections run, unless the server stops them before calling Run.
 type switchState struct {
-	// Only the goroutine of Run uses these.
+	// These fields need no lock, because only the Run goroutine uses them.
 	runs  bool
-	epoch int64          // of its links, see Reset
-	from  store.Position // events before this position have their links
+	epoch int64          // written into each link; changes when the projection is reset
+	from  store.Position // the projection has already indexed all events before this position
 
-	// The lock of the projector guards these.
+	// Projector.mu guards these fields.
 	wanted       bool
-	version      int64 // how often the projection was stopped or started
-	shownVersion int64 // the version at its last start, which clients see
-	events       int64 // events since its last start
-	position     int64 // of the last event that it has seen
-	began        int64 // the position at its last start, -1 for the beginning of the log
+	version      int64 // incremented by every request to start or stop the projection
+	shownVersion int64 // the version when the projection was last started; clients see this value
+	events       int64 // how many events the projection has processed since it was last started
+	position     int64 // the commit position up to which the projection has read the log
+	began        int64 // the position when the projection was last started, or -1 for the start of the log
 }
 
 func newSwitch() switchState {
 	return switchState{runs: true, epoch: firstEpoch, wanted: true, version: 1, shownVersion: 1, position: -1, began: -1}
 }
 
-// applySwitches stops, starts and resets projections as requested. When a projection starts again, the projector goes
-// back to where it had stopped.
+// applySwitches carries out the pending requests to stop, start or reset projections. When a stopped projection is
+// started, the projector rewinds to the position where that projection stopped.
 func (p *Projector) applySwitches() error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	if !p.switchesChanged {
 		return nil
 	}
 	p.switchesChanged = false
+
 	for i := range p.switches {
 		switch s := &p.switches[i]; {
 		case s.runs && !s.wanted:
@@ -50,8 +52,8 @@ func (p *Projector) applySwitches() error {
 	return p.applyResets()
 }
 
-// goBackTo makes the projector read the log again from a position. The projections that run skip the events that they
-// have indexed.
+// goBackTo rewinds the projector to an earlier log position, so that one projection can catch up. The running
+// projections first record how far they got, so that they do not index any event twice.
 func (p *Projector) goBackTo(position store.Position) {
 	for i := range p.switches {
 		if s := &p.switches[i]; s.runs {
@@ -70,7 +72,7 @@ func laterOf(a, b store.Position) store.Position {
 	return a
 }
 
-// wants reports whether a projection still has to write links for a record.
+// wants reports whether a projection is running and has not yet indexed the record.
 func (p *Projector) wants(id id, r *store.Record) bool {
 	s := &p.switches[id]
 	return s.runs && !r.Position().Before(s.from)
@@ -85,10 +87,11 @@ func (p *Projector) Switch(name string, run bool) {
 		s.wanted, p.switchesChanged = run, true
 		if run {
 			s.shownVersion, s.events, s.began = s.version, 0, s.position
-			p.indexed = -1 // Wait has to wait until the projection has caught up
+			p.indexed = -1 // make Wait block until the started projection has caught up
 		}
 	}
 	p.mu.Unlock()
+
 	core.Signal(p.wake)
 }
 
@@ -107,9 +110,9 @@ type State struct {
 	Name       string
 	Running    bool
 	Version    int64
-	Epoch      int64 // -1 until it is reset
+	Epoch      int64 // -1 until the projection is reset
 	Events     int64
-	Position   store.Position // of the last event that it has seen
+	Position   store.Position // how far the projection has read the log
 	Checkpoint store.Position // where a real server would continue after a restart
 	Progress   float64        // in percent
 }
@@ -127,13 +130,15 @@ func (p *Projector) States() []State {
 	tip := p.node.Store.Tip().Commit
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	var all []State
 	for i := range p.switches {
 		if !p.has(id(i)) {
 			continue
 		}
+
 		s := &p.switches[i]
-		epoch, _, _ := p.lastReset(id(i), tip) // Run reports a store that cannot be read
+		epoch, _, _ := p.lastReset(id(i), tip) // the error is ignored here, because Run logs failures to read the store
 		state := State{
 			Name: projections[i].name, Running: s.wanted, Version: s.shownVersion + max(epoch-1, 0), Epoch: epoch, Events: s.events,
 			Position: positionOf(s.position), Checkpoint: positionOf(s.began), Progress: 100,
@@ -149,7 +154,7 @@ func (p *Projector) States() []State {
 	return all
 }
 
-// positionOf returns a position as clients get it. The beginning of the log is C:0/P:-1.
+// positionOf converts a commit position to the form that clients see, in which the start of the log is C:0/P:-1.
 func positionOf(position int64) store.Position {
 	if position < 0 {
 		return store.Position{Commit: 0, Prepare: -1}
