@@ -13,15 +13,15 @@ import (
 type Event struct {
 	Record   *store.Record // the event as stored, possibly a link; acks refer to its ID
 	Target   *store.Record // the event that the link points to, nil if there is none
-	Place    *Place        // set when a group on $all first offers the event to a consumer; otherwise nil
+	Offset   *Offset       // set when a group on $all first offers the event to a consumer; otherwise nil
 	Followed bool          // Record is a link, and was resolved
 	Replayed bool          // the event was read from the parked stream
 }
 
 // Number returns the event's number in the stream that it was read from, or the number that a group on $all gave it.
 func (e *Event) Number() int64 {
-	if e.Place != nil {
-		return e.Place.Number
+	if e.Offset != nil {
+		return e.Offset.Number
 	}
 	return e.Record.Number
 }
@@ -61,7 +61,7 @@ type Message struct {
 	outstanding bool
 	parking     bool
 	reason      string // why the message is being parked
-	failures    int    // how many writes to the parked stream have been attempted
+	parkWrites  int    // how many writes to the parked stream have been attempted
 	sent        time.Time
 	expires     time.Time
 	sameID      *Message // the next delivered message that has the same event ID
@@ -91,13 +91,13 @@ func (t *table) add(m *Message, timeout time.Duration, now time.Time) {
 	if t.byID == nil {
 		t.byID = make(map[uuid.UUID]*Message)
 	}
-	if known := t.byID[m.Record.ID]; known == nil {
+	if last := t.byID[m.Record.ID]; last == nil {
 		t.byID[m.Record.ID] = m
 	} else {
-		for known.sameID != nil {
-			known = known.sameID
+		for last.sameID != nil {
+			last = last.sameID
 		}
-		known.sameID = m
+		last.sameID = m
 	}
 
 	t.track(m)
@@ -109,11 +109,11 @@ func (t *table) add(m *Message, timeout time.Duration, now time.Time) {
 
 // find returns the message that a consumer's ack or nack refers to, or nil. If several messages share the event ID, it
 // prefers a message delivered to that consumer, and otherwise returns the oldest outstanding message.
-func (t *table) find(id uuid.UUID, of ID) *Message {
+func (t *table) find(id uuid.UUID, consumerID ID) *Message {
 	var found *Message
 	for m := t.byID[id]; m != nil; m = m.sameID {
 		switch {
-		case m.consumer != nil && m.consumer.ID == of:
+		case m.consumer != nil && m.consumer.ID == consumerID:
 			return m
 		case m.outstanding && (found == nil || !found.outstanding):
 			found = m
@@ -138,7 +138,7 @@ func (t *table) forget(m *Message) {
 	if m.outstanding || m.parking {
 		return
 	}
-	t.pull(m)
+	t.untrack(m)
 
 	// While the message occupies a consumer's slot, that consumer's ack must still be able to find it.
 	if m.consumer == nil {
@@ -176,8 +176,8 @@ func (t *table) track(m *Message) {
 	t.up(m.heapIndex)
 }
 
-// pull removes m from the heap of unfinished messages, if it is there.
-func (t *table) pull(m *Message) {
+// untrack removes m from the heap of unfinished messages, if it is there.
+func (t *table) untrack(m *Message) {
 	i := m.heapIndex
 	if i == 0 {
 		return

@@ -112,13 +112,13 @@ type Group struct {
 	consumers []*Consumer // in the order in which they connected
 	free      int         // the total number of free slots across all consumers
 
-	live     bool
-	reading  bool  // the group is waiting for its owner to read a page
-	next     int64 // the event number at which the next page starts; on $all, the next number to assign
-	retrying queue
-	buffer   queue
-	aside    recent // the newest live events, used to switch from history to live without a gap
-	table    table
+	live       bool
+	reading    bool  // the group is waiting for its owner to read a page
+	next       int64 // the event number at which the next page starts; on $all, the next number to assign
+	retrying   queue
+	buffer     queue
+	liveBuffer eventRing // the newest live events, used to switch from history to live without a gap
+	table      table
 
 	replaying            bool
 	replayNext, replayTo int64
@@ -137,8 +137,8 @@ func New(settings Settings, checkpoint *int64, out Outputs, now func() time.Time
 	g := &Group{
 		settings: settings, out: out, now: now, strategy: newStrategy(settings.Strategy),
 		next: max(settings.StartFrom, 0), live: settings.StartFrom < 0,
-		aside:    recent{limit: min(int(settings.LiveBuffer), maxBuffer)},
-		lastSent: -1, checkpoint: -1, lastKnown: -1, lastStats: now(),
+		liveBuffer: eventRing{limit: min(int(settings.LiveBuffer), maxBuffer)},
+		lastSent:   -1, checkpoint: -1, lastKnown: -1, lastStats: now(),
 	}
 
 	if checkpoint != nil {
@@ -146,7 +146,7 @@ func New(settings Settings, checkpoint *int64, out Outputs, now func() time.Time
 		g.next = *checkpoint + 1
 	}
 
-	g.read()
+	g.requestPage()
 	return g
 }
 
@@ -158,21 +158,21 @@ func (g *Group) Settings() *Settings { return &g.settings }
 func (g *Group) Wants() (Read, bool) {
 	switch {
 	case g.reading:
-		return Read{From: g.next, Count: g.settings.read()}, true
+		return Read{From: g.next, Count: g.settings.pageSize()}, true
 	case g.replaying && g.retrying.len() < maxReplayed:
-		count := int64(g.settings.parkedRead())
+		count := int64(g.settings.parkedPageSize())
 		if count <= 0 {
-			count = defaultRead
+			count = defaultPageSize
 		}
 		return Read{Parked: true, From: g.replayNext, Count: int(min(count, g.replayTo-g.replayNext))}, true
 	}
 	return Read{}, false
 }
 
-// read requests the next page of history if the group is behind and the buffer has space for more than a batch.
-func (g *Group) read() {
-	room := g.settings.buffer() - g.retrying.len() - g.buffer.len()
-	if !g.live && room > g.settings.batch() {
+// pageSize requests the next page of history if the group is behind and the buffer has space for more than a batch.
+func (g *Group) requestPage() {
+	capacity := g.settings.buffer() - g.retrying.len() - g.buffer.len()
+	if !g.live && capacity > g.settings.batch() {
 		g.reading = true
 	}
 }
@@ -182,7 +182,7 @@ func (g *Group) read() {
 func (g *Group) Page(events []Event, next int64, end bool) {
 	g.reading = false
 	for i := range events {
-		g.known(events[i].Number())
+		g.updateLastKnown(events[i].Number())
 		g.addRead(&events[i])
 	}
 
@@ -196,7 +196,7 @@ func (g *Group) Page(events []Event, next int64, end bool) {
 		g.catchUp(g.next)
 	}
 
-	g.read()
+	g.requestPage()
 	g.push()
 }
 
@@ -205,7 +205,7 @@ func (g *Group) Page(events []Event, next int64, end bool) {
 func (g *Group) addRead(e *Event) {
 	switch {
 	case g.live:
-	case g.aside.n > 0 && e.Number() >= g.aside.at(0).Number():
+	case g.liveBuffer.n > 0 && e.Number() >= g.liveBuffer.at(0).Number():
 		g.catchUp(e.Number())
 	default:
 		g.buffer.add(item{Event: *e})
@@ -215,8 +215,8 @@ func (g *Group) addRead(e *Event) {
 // catchUp switches the group from reading history to following live events. Live events that arrived in the meantime
 // are queued for delivery, starting at the event number from.
 func (g *Group) catchUp(from int64) {
-	for ; g.aside.n > 0; g.aside.drop() {
-		if e := g.aside.at(0); e.Number() >= from {
+	for ; g.liveBuffer.n > 0; g.liveBuffer.drop() {
+		if e := g.liveBuffer.at(0); e.Number() >= from {
 			g.buffer.add(item{Event: *e})
 		}
 	}
@@ -229,7 +229,7 @@ func (g *Group) Live(e Event) {
 		return
 	}
 
-	g.known(e.Number())
+	g.updateLastKnown(e.Number())
 	if g.live {
 		if g.buffer.len() < g.settings.buffer() {
 			g.buffer.add(item{Event: e})
@@ -238,11 +238,11 @@ func (g *Group) Live(e Event) {
 		}
 	}
 
-	g.aside.add(e)
+	g.liveBuffer.add(e)
 	g.push()
 }
 
-func (g *Group) known(number int64) { g.lastKnown = max(g.lastKnown, number) }
+func (g *Group) updateLastKnown(number int64) { g.lastKnown = max(g.lastKnown, number) }
 
 // Full reports whether the group has reached its limit of consumers.
 func (g *Group) Full() bool {
@@ -280,11 +280,11 @@ func (g *Group) consumer(id ID) *Consumer {
 func (g *Group) Unsubscribe(c *Consumer) { g.remove([]*Consumer{c}, true) }
 
 // Disconnect removes consumers that have lost their connection. Their messages are retried or parked.
-func (g *Group) Disconnect(gone ...*Consumer) { g.remove(gone, false) }
+func (g *Group) Disconnect(consumers ...*Consumer) { g.remove(consumers, false) }
 
-func (g *Group) remove(gone []*Consumer, unsubscribed bool) {
+func (g *Group) remove(consumers []*Consumer, unsubscribed bool) {
 	var lost []*Message
-	for _, c := range gone {
+	for _, c := range consumers {
 		i := slices.Index(g.consumers, c)
 		if i < 0 {
 			continue
@@ -344,29 +344,29 @@ func (g *Group) Close() {
 }
 
 // Ack finishes the messages that a consumer has acknowledged. Unknown IDs are ignored.
-func (g *Group) Ack(of ID, ids []uuid.UUID) {
+func (g *Group) Ack(consumerID ID, ids []uuid.UUID) {
 	for _, id := range ids {
-		if m := g.table.find(id, of); m != nil {
-			g.finish(m, of)
+		if m := g.table.find(id, consumerID); m != nil {
+			g.finish(m, consumerID)
 		}
 	}
 	g.afterAck()
 }
 
 // Nak retries, parks or skips the messages that a consumer has rejected, depending on action.
-func (g *Group) Nak(of ID, ids []uuid.UUID, action Action, text string) {
+func (g *Group) Nak(consumerID ID, ids []uuid.UUID, action Action, text string) {
 	for _, id := range ids {
-		m := g.table.find(id, of)
+		m := g.table.find(id, consumerID)
 		switch {
 		case m == nil:
 		case !m.outstanding || action == Skip || action == Stop:
-			g.finish(m, of)
+			g.finish(m, consumerID)
 		case action == Park:
 			g.park(m, "Client explicitly NAK'ed message.\n"+text)
-			g.releaseTo(m, of)
+			g.releaseTo(m, consumerID)
 		default:
 			g.retryOrPark(m)
-			g.releaseTo(m, of)
+			g.releaseTo(m, consumerID)
 		}
 	}
 	g.afterAck()
@@ -376,21 +376,21 @@ func (g *Group) Nak(of ID, ids []uuid.UUID, action Action, text string) {
 // fills the free slots.
 func (g *Group) afterAck() {
 	g.checkpointIfDue(false)
-	g.read()
+	g.requestPage()
 	g.push()
 }
 
 // finish marks m as done, because a consumer has acked or skipped it.
-func (g *Group) finish(m *Message, of ID) {
-	g.releaseTo(m, of)
+func (g *Group) finish(m *Message, consumerID ID) {
+	g.releaseTo(m, consumerID)
 	g.table.endOutstanding(m)
 	g.table.forget(m)
 }
 
 // releaseTo frees the slot that m occupies, in response to an ack or nack. Before EventStoreDB 5.0, only the consumer
 // that received the message can free its slot, so we check the sender when emulating those versions.
-func (g *Group) releaseTo(m *Message, of ID) {
-	if m.consumer != nil && (m.consumer.ID == of || g.rulesFor(m.consumer).FreeSlots) {
+func (g *Group) releaseTo(m *Message, consumerID ID) {
+	if m.consumer != nil && (m.consumer.ID == consumerID || g.rulesFor(m.consumer).FreeSlots) {
 		g.release(m)
 	}
 }
@@ -427,7 +427,7 @@ func (g *Group) retry(m *Message, retries int) {
 	g.table.endOutstanding(m)
 	g.table.removeID(m)
 	g.table.track(m)
-	g.insertRetry(item{Event: m.Event, again: m, retries: retries})
+	g.insertRetry(item{Event: m.Event, message: m, retries: retries})
 }
 
 func (g *Group) insertRetry(it item) {
@@ -448,7 +448,7 @@ func (g *Group) park(m *Message, reason string) {
 
 // Parked reports the result of Outputs.Park. A failed write is retried, up to parkAttempts attempts in total.
 func (g *Group) Parked(m *Message, written bool) {
-	if m.failures++; !written && m.failures < parkAttempts {
+	if m.parkWrites++; !written && m.parkWrites < parkAttempts {
 		g.out.Park(m)
 		return
 	}
@@ -474,7 +474,7 @@ func (g *Group) Tick() {
 	// Acks normally trigger the next read, but an idle group gets no acks. EventStoreDB stalls forever in this case. We
 	// request the page here instead.
 	if g.table.size == 0 && g.retrying.len() == 0 && g.buffer.len() == 0 {
-		g.read()
+		g.requestPage()
 	}
 }
 
@@ -486,10 +486,10 @@ func (g *Group) push() {
 // send tries to deliver a queued event to the consumer that the group's strategy chooses.
 func (g *Group) send(it *item) outcome {
 	if g.free <= 0 || g.table.size >= MaxInFlight {
-		return noRoom
+		return noCapacity
 	}
 
-	g.place(&it.Event)
+	g.assignOffset(&it.Event)
 	c := g.strategy.choose(&it.Event)
 	if c == nil {
 		return skipped
@@ -505,7 +505,7 @@ func (g *Group) send(it *item) outcome {
 
 // start turns a queued event into a message that awaits an ack from c. c is nil if the message is fetched over HTTP.
 func (g *Group) start(it *item, c *Consumer) *Message {
-	m := it.again
+	m := it.message
 	if m == nil {
 		m = &Message{Event: it.Event}
 	}
@@ -529,10 +529,10 @@ func (g *Group) start(it *item, c *Consumer) *Message {
 func (g *Group) Take(n, bytes int) (taken []Taken) {
 	take := func(it *item) outcome {
 		if len(taken) == n || g.table.size >= MaxInFlight {
-			return noRoom
+			return noCapacity
 		}
 		if bytes -= it.size(); bytes < 0 && len(taken) > 0 {
-			return noRoom
+			return noCapacity
 		}
 
 		m := g.start(it, nil)
@@ -591,9 +591,9 @@ func (g *Group) checkpointIfDue(tick bool) {
 	ahead := number - g.checkpoint
 	// An interval of 0 disables timed checkpoints. The first checkpoint does not wait for the interval to elapse.
 	due := s.CheckpointAfter != 0 && (g.checkpointAt.IsZero() || now.Sub(g.checkpointAt) >= milliseconds(s.CheckpointAfter))
-	most := ahead >= int64(s.CheckpointMax)
+	byCount := ahead >= int64(s.CheckpointMax)
 	byTime := due && tick && ahead >= int64(s.CheckpointMin)
-	if ahead <= 0 || (!most && !byTime) {
+	if ahead <= 0 || (!byCount && !byTime) {
 		return
 	}
 

@@ -639,7 +639,7 @@ func (m *model) check() {
 			m.t.Fatalf("the checkpoint %d is ahead of %d", w.checkpoint, number)
 		}
 	}
-	if n := w.buffer.len() + w.aside.n; n > int(w.settings.Buffer)+3*int(w.settings.LiveBuffer)+mostRead {
+	if n := w.buffer.len() + w.liveBuffer.n; n > int(w.settings.Buffer)+3*int(w.settings.LiveBuffer)+maxPageSize {
 		m.t.Fatalf("%d events are held", n)
 	}
 }

@@ -8,19 +8,19 @@ import (
 
 // These constants come from EventStoreDB's variant of the xxHash algorithm.
 const (
-	start  uint32 = 0x63c6942c // the seed 0xc58f1a7b plus the first prime
-	prime1 uint32 = 2654435761
-	prime2 uint32 = 2246822519
-	prime3 uint32 = 3266489917
-	prime4 uint32 = 668265263
-	prime5 uint32 = 374761393
+	initialState uint32 = 0x63c6942c // the seed 0xc58f1a7b plus the first prime
+	prime1       uint32 = 2654435761
+	prime2       uint32 = 2246822519
+	prime3       uint32 = 3266489917
+	prime4       uint32 = 668265263
+	prime5       uint32 = 374761393
 )
 
 // hash hashes a stream name exactly as EventStoreDB does, so that the Pinned strategy picks the same buckets.
 func hash(name string) uint32 {
 	// EventStoreDB hashes the UTF-16 encoding of the name, so convert it first.
-	var room [256]byte
-	b := room[:0]
+	var scratch [256]byte
+	b := scratch[:0]
 	for _, r := range name {
 		if r1, r2 := utf16.EncodeRune(r); r > 0xFFFF {
 			b = binary.LittleEndian.AppendUint16(b, uint16(r1))
@@ -36,23 +36,23 @@ func hash(name string) uint32 {
 	}
 
 	var lanes [4]uint32
-	lanes[0] = start
+	lanes[0] = initialState
 	lanes[1] = lanes[0]*prime2 + size
 	lanes[2] = lanes[1] * prime3
 	lanes[3] = lanes[2] * prime4
 
 	word := func(b []byte, lane int) uint32 { return binary.LittleEndian.Uint32(b[4*lane:]) }
 	for rest := b; len(rest) > 16; rest = rest[16:] {
-		for i, turn := range [4]int{13, 11, 17, 19} {
-			lanes[i] = (lanes[i]+bits.RotateLeft32(lanes[i], turn))*prime1 + word(rest, i)
+		for i, shift := range [4]int{13, 11, 17, 19} {
+			lanes[i] = (lanes[i]+bits.RotateLeft32(lanes[i], shift))*prime1 + word(rest, i)
 		}
 	}
 	last := b[len(b)-16:]
-	for i, turn := range [4]int{17, 19, 13, 11} {
-		lanes[i] = ((lanes[i]+bits.RotateLeft32(lanes[i], turn))*prime1 + word(last, i)) * prime2
+	for i, shift := range [4]int{17, 19, 13, 11} {
+		lanes[i] = ((lanes[i]+bits.RotateLeft32(lanes[i], shift))*prime1 + word(last, i)) * prime2
 	}
-	for i, turn := range [4]int{11, 17, 19, 13} {
-		lanes[i] = (lanes[i] + bits.RotateLeft32(lanes[i], turn)) * prime3
+	for i, shift := range [4]int{11, 17, 19, 13} {
+		lanes[i] = (lanes[i] + bits.RotateLeft32(lanes[i], shift)) * prime3
 	}
 
 	h := lanes[0] + bits.RotateLeft32(lanes[1], 3) + bits.RotateLeft32(lanes[2], 6) + bits.RotateLeft32(lanes[3], 9)
@@ -64,7 +64,7 @@ func hash(name string) uint32 {
 }
 
 func hashShort(b []byte, size uint32) uint32 {
-	h, index := prime5, start
+	h, index := prime5, initialState
 	for ; len(b) > 4; b = b[4:] {
 		h += binary.LittleEndian.Uint32(b) + index
 		index++

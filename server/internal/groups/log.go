@@ -42,24 +42,24 @@ type Filter struct {
 // NoPosition stands for a position that is not known.
 var NoPosition = store.Position{Commit: -1, Prepare: -1}
 
-// Place locates an event in the numbering that a group on $all assigns.
-type Place struct {
+// Offset locates an event in the numbering that a group on $all assigns.
+type Offset struct {
 	Number   int64          // how many earlier events were offered to consumers or filtered out
 	Previous store.Position // the log position of the last of those earlier events
 }
 
 // logState holds the log positions that a group on $all tracks in addition to event numbers.
 type logState struct {
-	next                          store.Position // where the next page starts
-	passed, checkpoint, lastKnown store.Position // passed is the last event that was offered or filtered out
-	dropFirst                     bool           // discard the first matching event of the next page
+	next                                store.Position // where the next page starts
+	lastNumbered, checkpoint, lastKnown store.Position // lastNumbered is the last event that was offered or filtered out
+	dropFirst                           bool           // discard the first matching event of the next page
 }
 
 // NewOnLog returns a group on $all that resumes after checkpoint. Pass NoPosition if there is no checkpoint.
 func NewOnLog(settings Settings, checkpoint store.Position, out Outputs, now func() time.Time) *Group {
 	g := New(settings, nil, out, now)
 	g.Rules = newestRules
-	g.log = &logState{next: settings.Log.Start, passed: checkpoint, checkpoint: checkpoint, lastKnown: NoPosition}
+	g.log = &logState{next: settings.Log.Start, lastNumbered: checkpoint, checkpoint: checkpoint, lastKnown: NoPosition}
 
 	switch {
 	case checkpoint == NoPosition:
@@ -70,17 +70,17 @@ func NewOnLog(settings Settings, checkpoint store.Position, out Outputs, now fun
 	}
 
 	g.live = false
-	g.read()
+	g.requestPage()
 	return g
 }
 
-// LiveInLog hands a group on $all an event that was just committed. picked reports whether the event matches the
+// LiveInLog hands a group on $all an event that was just committed. matches reports whether the event passes the
 // group's filter.
-func (g *Group) LiveInLog(e Event, picked bool) {
+func (g *Group) LiveInLog(e Event, matches bool) {
 	at := e.Record.Position()
-	if !picked {
+	if !matches {
 		if g.live || g.settings.Log.Lossy {
-			g.leaveOut(at, 1)
+			g.skipFiltered(at, 1)
 		}
 		return
 	}
@@ -88,7 +88,7 @@ func (g *Group) LiveInLog(e Event, picked bool) {
 	// Clients read the live buffer's size from the statistics to interpret the last known position. Only the size
 	// matters, so we add an empty placeholder.
 	g.log.lastKnown = at
-	g.aside.add(Event{})
+	g.liveBuffer.add(Event{})
 
 	switch {
 	case !g.live: // the group is behind, and will read this event from history later
@@ -105,7 +105,7 @@ func (g *Group) LiveInLog(e Event, picked bool) {
 func (g *Group) FallBehind(at store.Position) {
 	if g.live {
 		g.live, g.log.next = false, at
-		g.read()
+		g.requestPage()
 	}
 }
 
@@ -114,7 +114,7 @@ func (g *Group) LogFrom() store.Position { return g.log.next }
 
 // LogPage is a page of the log.
 type LogPage struct {
-	Picked      []Event
+	Matched     []Event
 	Examined    int64          // how many events were read, including those that were filtered out
 	First, Next store.Position // First is the first examined event; Next is where the next page starts
 	End         bool           // the page reached the end of the log
@@ -122,58 +122,58 @@ type LogPage struct {
 
 // PageOfLog hands a group on $all the page that it asked for.
 func (g *Group) PageOfLog(p *LogPage) {
-	if len(p.Picked) == 0 && p.Examined > 0 {
-		g.leaveOut(p.First, p.Examined)
+	if len(p.Matched) == 0 && p.Examined > 0 {
+		g.skipFiltered(p.First, p.Examined)
 	}
 
-	for i, e := range p.Picked {
+	for i, e := range p.Matched {
 		if i > 0 || !g.log.dropFirst {
 			g.buffer.add(item{Event: e})
-			if g.aside.n == 0 { // if live events have arrived, lastKnown already points to the newest event
+			if g.liveBuffer.n == 0 { // if live events have arrived, lastKnown already points to the newest event
 				g.log.lastKnown = e.Record.Position()
 			}
 		}
 	}
 
-	for p.End && g.aside.n > 0 {
-		g.aside.drop()
+	for p.End && g.liveBuffer.n > 0 {
+		g.liveBuffer.drop()
 	}
 	g.log.next, g.log.dropFirst, g.reading, g.live = p.Next, false, false, p.End
 
-	g.read()
+	g.requestPage()
 	g.push()
 }
 
-// leaveOut counts events that did not match the filter as finished, so that the checkpoint can move past them.
-func (g *Group) leaveOut(at store.Position, count int64) {
+// skipFiltered counts events that did not match the filter as finished, so that the checkpoint can move past them.
+func (g *Group) skipFiltered(at store.Position, count int64) {
 	// Moving the checkpoint past events that are still buffered would lose them after a restart. Only a group that
 	// emulates this EventStoreDB bug does so.
 	if g.buffer.len() == 0 || g.settings.Log.Lossy {
-		g.next, g.log.passed = g.next+count, at
+		g.next, g.log.lastNumbered = g.next+count, at
 		g.checkpointIfDue(false)
 	}
 }
 
-// place gives an event the next sequential number when a group on $all first tries to deliver it. The checkpoint logic
-// needs such numbers, and the log only has positions.
-func (g *Group) place(e *Event) {
-	if g.log != nil && !e.Replayed && e.Place == nil {
-		e.Place = &Place{Number: g.next, Previous: g.log.passed}
-		g.next, g.log.passed = g.next+1, e.Record.Position()
+// assignOffset gives an event the next sequential number when a group on $all first tries to deliver it. The
+// checkpoint logic needs such numbers, and the log only has positions.
+func (g *Group) assignOffset(e *Event) {
+	if g.log != nil && !e.Replayed && e.Offset == nil {
+		e.Offset = &Offset{Number: g.next, Previous: g.log.lastNumbered}
+		g.next, g.log.lastNumbered = g.next+1, e.Record.Position()
 	}
 }
 
 // finishedInLog returns how far the checkpoint of a group on $all may advance: the number and the log position up to
 // which all messages are finished.
 func (g *Group) finishedInLog() (int64, store.Position) {
-	first := Place{Number: g.next, Previous: g.log.passed}
+	first := Offset{Number: g.next, Previous: g.log.lastNumbered}
 	if len(g.table.lowest) > 0 {
-		first = *g.table.lowest[0].Place
+		first = *g.table.lowest[0].Offset
 	}
 
 	// A buffered event already has a number if its assigned consumer was busy. The checkpoint must not move past it.
 	if g.buffer.len() > 0 {
-		if p := g.buffer.at(0).Place; p != nil && p.Number < first.Number {
+		if p := g.buffer.at(0).Offset; p != nil && p.Number < first.Number {
 			first = *p
 		}
 	}

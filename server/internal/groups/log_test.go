@@ -69,7 +69,7 @@ func (w *logWorld) page() {
 	rest := slices.DeleteFunc(slices.Clone(w.log), func(r *store.Record) bool { return r.Position().Before(p.Next) })
 	for _, r := range rest[:min(len(rest), 2)] {
 		if w.picks(r) {
-			p.Picked = append(p.Picked, Event{Record: r})
+			p.Matched = append(p.Matched, Event{Record: r})
 		}
 		p.First, p.Next, p.Examined = rest[0].Position(), r.Position().Next(), p.Examined+1
 	}

@@ -5,7 +5,7 @@ import "sort"
 // item is an event that is queued for delivery.
 type item struct {
 	Event
-	again   *Message // the message to redeliver; nil on the first delivery
+	message *Message // the message to redeliver; nil on the first delivery
 	retries int
 }
 
@@ -68,7 +68,7 @@ func (q *queue) removeFirst(n int) {
 
 	if q.head == len(q.items) {
 		q.items, q.head = q.items[:0], 0
-		if cap(q.items) > 4*mostRead {
+		if cap(q.items) > 4*maxPageSize {
 			q.items = nil
 		}
 	}
@@ -78,48 +78,48 @@ func (q *queue) removeFirst(n int) {
 type outcome uint8
 
 const (
-	sent    outcome = iota
-	skipped         // the item's consumer is busy, but later items may be deliverable
-	noRoom          // no more items can be delivered for now
+	sent       outcome = iota
+	skipped            // the item's consumer is busy, but later items may be deliverable
+	noCapacity         // no more items can be delivered for now
 )
 
 // offer tries to deliver the queued items in order, and removes the delivered items from the queue. It stops and
 // returns false as soon as the callback reports that no capacity is left.
-func (q *queue) offer(to func(*item) outcome) bool {
+func (q *queue) offer(deliver func(*item) outcome) bool {
 	kept, i := 0, 0
-	room := true
-	for ; i < q.len() && room; i++ {
-		switch to(q.at(i)) {
+	hasCapacity := true
+	for ; i < q.len() && hasCapacity; i++ {
+		switch deliver(q.at(i)) {
 		case sent:
 		case skipped:
 			*q.at(kept) = *q.at(i)
 			kept++
-		case noRoom:
-			room = false
+		case noCapacity:
+			hasCapacity = false
 			i--
 		}
 	}
 
 	// The loop collected the skipped items at the front. Move them next to the unvisited items to close the gap.
-	if gone := i - kept; gone > 0 {
-		copy(q.items[q.head+gone:q.head+i], q.items[q.head:q.head+kept])
-		q.removeFirst(gone)
+	if delivered := i - kept; delivered > 0 {
+		copy(q.items[q.head+delivered:q.head+i], q.items[q.head:q.head+kept])
+		q.removeFirst(delivered)
 	}
-	return room
+	return hasCapacity
 }
 
-// recent is a bounded ring buffer that keeps the newest live events.
-type recent struct {
+// eventRing is a bounded ring buffer that keeps the newest live events.
+type eventRing struct {
 	events []Event
 	first  int
 	n      int
 	limit  int
 }
 
-func (r *recent) at(i int) *Event { return &r.events[(r.first+i)%len(r.events)] }
+func (r *eventRing) at(i int) *Event { return &r.events[(r.first+i)%len(r.events)] }
 
 // add appends an event. If the ring has reached its limit, the oldest event is evicted.
-func (r *recent) add(e Event) {
+func (r *eventRing) add(e Event) {
 	if r.limit <= 0 {
 		return
 	}
@@ -139,7 +139,7 @@ func (r *recent) add(e Event) {
 	r.n++
 }
 
-func (r *recent) drop() {
+func (r *eventRing) drop() {
 	*r.at(0) = Event{}
 	r.first = (r.first + 1) % len(r.events)
 	r.n--

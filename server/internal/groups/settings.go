@@ -74,9 +74,9 @@ const (
 
 // These constants bound how many events a group reads in one page.
 const (
-	leastRead   = 10
-	defaultRead = 20
-	mostRead    = 100
+	minPageSize     = 10
+	defaultPageSize = 20
+	maxPageSize     = 100
 )
 
 // buffer returns how many events the group may queue for delivery: the configured size, capped to bound memory.
@@ -91,15 +91,15 @@ func (s *Settings) batch() int {
 	return int(s.ReadBatch)
 }
 
-// read returns how many events to read per page of history. If the result is not positive, nothing is read.
-func (s *Settings) read() int { return min(max(int(s.ReadBatch), leastRead), s.parkedRead()) }
+// pageSize returns how many events to read per page of history. If the result is not positive, nothing is read.
+func (s *Settings) pageSize() int { return min(max(int(s.ReadBatch), minPageSize), s.parkedPageSize()) }
 
-// parkedRead returns how many events to read per page when replaying parked messages.
-func (s *Settings) parkedRead() int {
+// parkedPageSize returns how many events to read per page when replaying parked messages.
+func (s *Settings) parkedPageSize() int {
 	if s.ReadBatch == 0 {
-		return defaultRead
+		return defaultPageSize
 	}
-	return min(int(s.ReadBatch), mostRead)
+	return min(int(s.ReadBatch), maxPageSize)
 }
 
 func milliseconds(n int32) time.Duration { return time.Duration(n) * time.Millisecond }

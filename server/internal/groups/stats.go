@@ -48,17 +48,17 @@ type Measurement struct {
 // Stats returns the current statistics.
 func (g *Group) Stats() Stats {
 	now := g.now()
-	passed := now.Sub(g.lastStats)
+	elapsed := now.Sub(g.lastStats)
 	perSecond := func(n int64) int {
-		if passed <= 0 {
+		if elapsed <= 0 {
 			return 0
 		}
-		return int(n * int64(time.Second) / int64(passed))
+		return int(n * int64(time.Second) / int64(elapsed))
 	}
 
 	s := Stats{
 		Settings: g.settings, Status: g.status(), Total: g.total, SinceLast: g.total - g.lastTotal,
-		Checkpoint: g.checkpoint, LastKnown: g.lastKnown, Buffered: g.buffer.len(), Aside: g.aside.n,
+		Checkpoint: g.checkpoint, LastKnown: g.lastKnown, Buffered: g.buffer.len(), Aside: g.liveBuffer.n,
 		Retrying: g.retrying.len(), InFlight: g.table.size,
 	}
 	s.CheckpointText, s.LastKnownText = numberText(s.Checkpoint), numberText(s.LastKnown)

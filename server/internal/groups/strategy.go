@@ -16,25 +16,25 @@ type strategy interface {
 func newStrategy(name string) strategy {
 	switch name {
 	case DispatchToSingle:
-		return &dispatchLine{stay: true}
+		return &rotation{sticky: true}
 	case Pinned:
 		return &pinned{source: sourceStream}
 	case PinnedByCorrelation:
 		return &pinned{source: correlation}
 	default:
-		return new(dispatchLine)
+		return new(rotation)
 	}
 }
 
-// dispatchLine rotates through the consumers. For the RoundRobin strategy, it moves to the next consumer after every
+// rotation rotates through the consumers. For the RoundRobin strategy, it moves to the next consumer after every
 // event. For DispatchToSingle, it moves on only when the current consumer has no free slot.
-type dispatchLine struct {
+type rotation struct {
 	consumers []*Consumer // treated as a ring, starting at index front
 	front     int
-	stay      bool
+	sticky    bool
 }
 
-func (l *dispatchLine) add(c *Consumer) {
+func (l *rotation) add(c *Consumer) {
 	if l.front == 0 {
 		l.consumers = append(l.consumers, c)
 		return
@@ -43,7 +43,7 @@ func (l *dispatchLine) add(c *Consumer) {
 	l.front++
 }
 
-func (l *dispatchLine) remove(c *Consumer) {
+func (l *rotation) remove(c *Consumer) {
 	i := slices.Index(l.consumers, c)
 	if i < 0 {
 		return
@@ -58,18 +58,18 @@ func (l *dispatchLine) remove(c *Consumer) {
 	}
 }
 
-func (l *dispatchLine) choose(*Event) *Consumer {
+func (l *rotation) choose(*Event) *Consumer {
 	for range l.consumers {
 		c := l.consumers[l.front]
-		room := c.free() > 0
-		if !room || !l.stay {
+		hasCapacity := c.free() > 0
+		if !hasCapacity || !l.sticky {
 			l.front = (l.front + 1) % len(l.consumers)
 		}
-		if room {
+		if hasCapacity {
 			return c
 		}
 	}
 	return nil
 }
 
-func (l *dispatchLine) freed(*Consumer, *Event) {}
+func (l *rotation) freed(*Consumer, *Event) {}

@@ -25,7 +25,7 @@ func TestRoundRobin(t *testing.T) {
 	require.Equal(t, []int64{9}, c.numbers)
 }
 
-// TestDispatchToSingle checks that the current consumer stays the same when an earlier one has room again.
+// TestDispatchToSingle checks that the current consumer stays the same when an earlier one has a free slot again.
 func TestDispatchToSingle(t *testing.T) {
 	w := newWorld(0, func(s *Settings) { s.Strategy = DispatchToSingle })
 	a, b := w.connect(1, 2), w.connect(2, 10)
@@ -38,8 +38,8 @@ func TestDispatchToSingle(t *testing.T) {
 	require.Equal(t, []int64{2, 3, 4, 5, 6}, b.numbers)
 }
 
-func TestLine(t *testing.T) {
-	l := new(dispatchLine)
+func TestRotation(t *testing.T) {
+	l := new(rotation)
 	var cs []*Consumer
 	for range 4 {
 		c := &Consumer{Window: 9}

@@ -41,9 +41,9 @@ func (s *Service) storeConfig(u *access.User, onLog bool, done Done) {
 		stream = logGroupsStream
 	}
 
-	kept := storedConfig{Version: groupsVersion, Updated: jsonTime(s.node.Now()), Entries: []groups.Settings{}}
+	config := storedConfig{Version: groupsVersion, Updated: jsonTime(s.node.Now()), Entries: []groups.Settings{}}
 	if u != nil {
-		kept.UpdatedBy = u.Login
+		config.UpdatedBy = u.Login
 	}
 	for _, g := range s.entries {
 		entry := *g.Settings()
@@ -53,7 +53,7 @@ func (s *Service) storeConfig(u *access.User, onLog bool, done Done) {
 		if !onLog && s.node.Dialect.Generation >= core.Generation2110 {
 			entry.StartPosition, entry.StartFrom = strconv.FormatInt(entry.StartFrom, 10), 0
 		}
-		kept.Entries = append(kept.Entries, entry)
+		config.Entries = append(config.Entries, entry)
 	}
 
 	eventType := typeGroups
@@ -70,9 +70,9 @@ func (s *Service) storeConfig(u *access.User, onLog bool, done Done) {
 	}
 
 	s.configStored[stream] = true
-	s.node.WriteAsync(stream, core.ExpectAny, core.JSONEvent(eventType, dotnet.EncodeIndented(&kept)), func(a *messages.AppendCompleted) {
+	s.node.WriteAsync(stream, core.ExpectAny, core.JSONEvent(eventType, dotnet.EncodeIndented(&config)), func(a *messages.AppendCompleted) {
 		if a.Result != messages.Success {
-			done(Failed, textNotKept+a.Message)
+			done(Failed, textNotStored+a.Message)
 			return
 		}
 		done(Success, "")
@@ -118,13 +118,13 @@ func (s *Service) load(stream string) error {
 	}
 
 	s.configStored[stream] = true
-	var kept storedConfig
-	if err := json.Unmarshal(core.EventData(event.Encoded), &kept); err != nil {
+	var config storedConfig
+	if err := json.Unmarshal(core.EventData(event.Encoded), &config); err != nil {
 		return err
 	}
 
-	for i := range kept.Entries {
-		settings := &kept.Entries[i]
+	for i := range config.Entries {
+		settings := &config.Entries[i]
 		if from, err := strconv.ParseInt(settings.StartPosition, 10, 64); err == nil {
 			settings.StartFrom = from
 		}

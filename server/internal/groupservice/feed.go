@@ -20,29 +20,29 @@ const (
 	tickInterval   = time.Second
 )
 
-// news carries notifications from the log writer to the Run goroutine. It has its own briefly held lock, so that the
+// inbox carries notifications from the log writer to the Run goroutine. It has its own briefly held lock, so that the
 // writer never has to wait for the service's lock.
-type news struct {
-	mu      sync.Mutex
-	watched map[string]*topic
-	written []*topic // the watched streams that have new events
-	done    []func() // callbacks to run while holding the service's lock
+type inbox struct {
+	mu        sync.Mutex
+	watched   map[string]*topic
+	written   []*topic // the watched streams that have new events
+	callbacks []func() // callbacks to run while holding the service's lock
 }
 
 func (s *Service) watchStream(t *topic) {
 	s.topics[t.stream] = t
 	s.count.Add(1) // commit notifications are ignored while the count is 0
-	s.news.mu.Lock()
-	s.news.watched[t.stream] = t
-	s.news.mu.Unlock()
+	s.inbox.mu.Lock()
+	s.inbox.watched[t.stream] = t
+	s.inbox.mu.Unlock()
 }
 
 func (s *Service) unwatchStream(t *topic) {
 	delete(s.topics, t.stream)
 	s.count.Store(int64(len(s.entries)))
-	s.news.mu.Lock()
-	delete(s.news.watched, t.stream)
-	s.news.mu.Unlock()
+	s.inbox.mu.Lock()
+	delete(s.inbox.watched, t.stream)
+	s.inbox.mu.Unlock()
 }
 
 // Run feeds new events and clock ticks to the groups until the server is closed.
@@ -51,18 +51,18 @@ func (s *Service) Run() {
 	var tick <-chan time.Time
 	for {
 		// The ticker runs only while there are groups.
-		switch some := s.count.Load() > 0; {
-		case some && ticker == nil:
+		switch hasGroups := s.count.Load() > 0; {
+		case hasGroups && ticker == nil:
 			ticker = time.NewTicker(tickInterval)
 			tick = ticker.C
-		case !some && ticker != nil:
+		case !hasGroups && ticker != nil:
 			ticker.Stop()
 			ticker, tick = nil, nil
 		}
 
 		select {
 		case <-s.wake:
-			s.deliverNews()
+			s.processInbox()
 		case <-tick:
 			s.tick()
 		case <-s.node.Stop:
@@ -80,24 +80,24 @@ func (s *Service) Committed(streams []string) {
 		return
 	}
 
-	s.news.mu.Lock()
-	some := false
-	mark := func(stream string) {
-		if t := s.news.watched[stream]; t != nil && !t.marked {
-			t.marked, some = true, true
-			s.news.written = append(s.news.written, t)
+	s.inbox.mu.Lock()
+	anyQueued := false
+	enqueue := func(stream string) {
+		if t := s.inbox.watched[stream]; t != nil && !t.queued {
+			t.queued, anyQueued = true, true
+			s.inbox.written = append(s.inbox.written, t)
 		}
 	}
 
 	for _, stream := range streams {
-		mark(stream)
+		enqueue(stream)
 	}
 	if len(streams) > 0 {
-		mark(access.AllStreams)
+		enqueue(access.AllStreams)
 	}
-	s.news.mu.Unlock()
+	s.inbox.mu.Unlock()
 
-	if some {
+	if anyQueued {
 		core.Signal(s.wake)
 	}
 }
@@ -105,37 +105,37 @@ func (s *Service) Committed(streams []string) {
 // runLater schedules do to run on the Run goroutine, with the service's lock held. The log writer's callbacks use it,
 // because they must not block on that lock.
 func (s *Service) runLater(do func()) {
-	s.news.mu.Lock()
-	s.news.done = append(s.news.done, do)
-	s.news.mu.Unlock()
+	s.inbox.mu.Lock()
+	s.inbox.callbacks = append(s.inbox.callbacks, do)
+	s.inbox.mu.Unlock()
 	core.Signal(s.wake)
 }
 
-// deliverNews does the work that was queued for the Run goroutine: it runs the scheduled callbacks, passes newly
+// processInbox does the work that was queued for the Run goroutine: it runs the scheduled callbacks, passes newly
 // committed events to the groups, and continues postponed reads.
-func (s *Service) deliverNews() {
-	s.news.mu.Lock()
-	written, done := s.news.written, s.news.done
-	s.news.written, s.news.done = nil, nil
+func (s *Service) processInbox() {
+	s.inbox.mu.Lock()
+	written, callbacks := s.inbox.written, s.inbox.callbacks
+	s.inbox.written, s.inbox.callbacks = nil, nil
 	for _, t := range written {
-		t.marked = false
+		t.queued = false
 	}
-	s.news.mu.Unlock()
+	s.inbox.mu.Unlock()
 
 	s.mu.Lock()
-	for _, do := range done {
+	for _, do := range callbacks {
 		do()
 	}
 	v := s.node.View()
 	for _, t := range written {
 		s.deliverNewEvents(t, v)
 	}
-	hungry := s.unfinished
-	s.unfinished = nil
+	queued := s.readQueue
+	s.readQueue = nil
 	s.mu.Unlock()
 
 	// Release the lock after each group, so that client requests do not have to wait for all the reads.
-	for _, g := range hungry {
+	for _, g := range queued {
 		s.mu.Lock()
 		g.queued = false
 		s.readForGroup(g)
@@ -147,7 +147,7 @@ func (s *Service) deliverNews() {
 func (s *Service) readLater(g *group) {
 	if _, wants := g.Wants(); wants && !g.queued {
 		g.queued = true
-		s.unfinished = append(s.unfinished, g)
+		s.readQueue = append(s.readQueue, g)
 		core.Signal(s.wake)
 	}
 }
@@ -178,14 +178,14 @@ func (s *Service) deliverNewEvents(t *topic, v core.View) {
 
 	err := v.Store.Events(t.stream, t.next, store.DeletedNumber, v.At, func(r *store.Record) bool {
 		plain := groups.Event{Record: r}
-		followed, known := plain, false
+		followed, resolved := plain, false
 		for _, g := range t.groups {
 			if !g.Settings().ResolveLinks {
 				g.Live(plain)
 				continue
 			}
-			if !known {
-				followed, known = eventOf(v, r, true), true
+			if !resolved {
+				followed, resolved = eventOf(v, r, true), true
 			}
 			g.Live(followed)
 		}

@@ -66,22 +66,22 @@ func (g *group) deliverNew(v core.View, r *store.Record) {
 	default:
 		// EventStoreDB filters a live link by its resolved target, but a link in history by the link itself. So do we.
 		e := eventOf(v, r, g.Settings().ResolveLinks)
-		if picked := g.picks(e.Subject()); g.filterErr == nil {
-			g.LiveInLog(e, picked)
+		if matched := g.matches(e.Subject()); g.filterErr == nil {
+			g.LiveInLog(e, matched)
 		}
 	}
 }
 
-// picks reports whether an event matches the group's filter. If the filter fails, the group drops its consumers and
+// matches reports whether an event matches the group's filter. If the filter fails, the group drops its consumers and
 // stays stopped until it is updated or reloaded.
-func (g *group) picks(r *store.Record) bool {
-	picked, err := g.filter.Picks(r)
+func (g *group) matches(r *store.Record) bool {
+	matched, err := g.filter.Picks(r)
 	if err != nil {
 		g.filterErr = err
 		g.service.node.Log.LogAttrs(context.Background(), slog.LevelError, "persistent subscription stopped", slog.String("group", g.key), slog.Any("err", err))
 		g.Close()
 	}
-	return picked
+	return matched
 }
 
 // readLogPage reads one page of the log, with up to count matching events, and hands it to a group on $all.
@@ -92,7 +92,7 @@ func (g *group) readLogPage(v core.View, count int) error {
 
 	g.filter.BeginTurn()
 	err := v.Store.Log(p.Next, v.At, func(r *store.Record) bool {
-		if p.End = len(p.Picked) < count && records > 0 && bytes > 0 && !g.filter.TurnIsOver(); !p.End {
+		if p.End = len(p.Matched) < count && records > 0 && bytes > 0 && !g.filter.TurnIsOver(); !p.End {
 			return false
 		}
 
@@ -104,8 +104,8 @@ func (g *group) readLogPage(v core.View, count int) error {
 		if p.Examined++; p.Examined == 1 {
 			p.First = r.Position()
 		}
-		if g.picks(r) {
-			p.Picked = append(p.Picked, eventOf(v, r, g.Settings().ResolveLinks))
+		if g.matches(r) {
+			p.Matched = append(p.Matched, eventOf(v, r, g.Settings().ResolveLinks))
 		}
 		return g.filterErr == nil
 	})

@@ -52,7 +52,7 @@ const (
 	textBadBatch     = "Specified argument was out of the range of valid values. (Parameter 'ReadBatchSize may not be greater than or equal to BufferSize')"
 	textTooMany      = "There are too many groups."
 	textNotRunning   = "This node does not run persistent subscriptions. Send the request to the leader."
-	textNotKept      = "The groups could not be stored: "
+	textNotStored    = "The groups could not be stored: "
 )
 
 func noSuchGroup(name string) string { return "Group '" + name + "' does not exist." }
@@ -121,7 +121,7 @@ func (s *Service) Create(u *access.User, settings *groups.Settings, done Done) {
 	defer s.mu.Unlock()
 
 	badStream := s.checkStream(settings.Stream, settings.Log != nil)
-	switch wrong := s.checkSettings(settings); {
+	switch badSettings := s.checkSettings(settings); {
 	case badStream != "":
 		done(Failed, badStream)
 	case !s.Running(): // saving the configuration now would overwrite the stored groups that are not loaded yet
@@ -130,8 +130,8 @@ func (s *Service) Create(u *access.User, settings *groups.Settings, done Done) {
 		done(AlreadyExists, "Group '"+settings.Group+"' already exists.")
 	case !groups.KnownStrategy(settings.Strategy):
 		done(Failed, "Consumer strategy "+settings.Strategy+" does not exist.")
-	case wrong != "":
-		done(Failed, wrong)
+	case badSettings != "":
+		done(Failed, badSettings)
 	case len(s.entries) >= maxGroups:
 		done(Failed, textTooMany)
 	default:
@@ -152,15 +152,15 @@ func (s *Service) Update(u *access.User, settings *groups.Settings, done Done) {
 
 	g := s.find(settings.Stream, settings.Group)
 	badStream := s.checkStream(settings.Stream, settings.Log != nil)
-	switch wrong := s.checkSettings(settings); {
+	switch badSettings := s.checkSettings(settings); {
 	case badStream != "" && s.node.Dialect.Generation >= core.Generation2110:
 		done(Failed, badStream)
 	case g == nil, badStream != "":
 		done(DoesNotExist, noSuchGroup(settings.Group))
 	case !groups.KnownStrategy(settings.Strategy):
 		done(Failed, "Consumer strategy "+settings.Strategy+" does not exist.")
-	case wrong != "":
-		done(Failed, wrong)
+	case badSettings != "":
+		done(Failed, badSettings)
 	default:
 		s.replace(u, g, settings, done)
 	}
@@ -209,9 +209,9 @@ func (s *Service) delete(u *access.User, stream, name string, onLog bool, done D
 		s.deny(done, textCreateDenied)
 		return
 	}
-	bad := s.checkStream(stream, onLog)
-	if bad != "" && s.node.Dialect.Generation >= core.Generation2110 {
-		done(Failed, bad)
+	badStream := s.checkStream(stream, onLog)
+	if badStream != "" && s.node.Dialect.Generation >= core.Generation2110 {
+		done(Failed, badStream)
 		return
 	}
 
@@ -219,7 +219,7 @@ func (s *Service) delete(u *access.User, stream, name string, onLog bool, done D
 	defer s.mu.Unlock()
 
 	g := s.find(stream, name)
-	if g == nil || bad != "" {
+	if g == nil || badStream != "" {
 		done(DoesNotExist, noSuchGroup(name))
 		return
 	}

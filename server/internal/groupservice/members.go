@@ -37,14 +37,14 @@ func (s *Service) Connect(stream, name string, m *Member, confirm func(key strin
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	g, others := s.find(stream, name), s.bySession[m.Session]
+	g, members := s.find(stream, name), s.bySession[m.Session]
 	id := messages.ID(m.ID)
 	switch {
 	case g == nil, g.Settings().Log != nil && !m.GRPC:
 		return NoGroup, nil
 	case g.filterErr != nil:
 		return FilterFailed, g.filterErr
-	case g.Full(), others != nil && others.Len() >= maxConsumers:
+	case g.Full(), members != nil && members.Len() >= maxConsumers:
 		return GroupFull, nil
 	case slices.ContainsFunc(s.byID[id], func(other *Member) bool { return other.group == g }):
 		return ConnectedBefore, confirm(g.key, true)
@@ -56,11 +56,11 @@ func (s *Service) Connect(stream, name string, m *Member, confirm func(key strin
 
 	m.group = g
 	s.byID[id] = append(s.byID[id], m)
-	if others == nil {
-		others = list.New()
-		s.bySession[m.Session] = others
+	if members == nil {
+		members = list.New()
+		s.bySession[m.Session] = members
 	}
-	m.inSession = others.PushBack(m)
+	m.inSession = members.PushBack(m)
 
 	if g.Connect(&m.Consumer); g.faulted {
 		g.Unsubscribe(&m.Consumer)
@@ -112,8 +112,8 @@ func (s *Service) DisconnectSession(session any) {
 		byGroup[m.group] = append(byGroup[m.group], &m.Consumer)
 	}
 
-	for g, gone := range byGroup {
-		g.Disconnect(gone...)
+	for g, consumers := range byGroup {
+		g.Disconnect(consumers...)
 		s.readForGroup(g)
 	}
 }

@@ -28,8 +28,8 @@ type Service struct {
 	running atomic.Bool  // true after the stored groups are loaded, until all groups are stopped
 
 	// wake signals the Run goroutine that there is work to do. Sends never block, and the channel is never closed.
-	wake chan struct{}
-	news news
+	wake  chan struct{}
+	inbox inbox
 
 	mu           sync.Mutex
 	byKey        map[string]*group
@@ -39,7 +39,7 @@ type Service struct {
 	entries      []*group           // all groups, in the order of the stored configuration
 	deleting     map[string]int     // counts the uncommitted deletes of each group's checkpoint stream
 	configStored map[string]bool    // the configuration streams that have an event, or a write pending
-	unfinished   []*group           // groups that are waiting for the Run goroutine to read more pages
+	readQueue    []*group           // groups that are waiting for the Run goroutine to read more pages
 }
 
 // topic is a stream (or $all) together with the groups that subscribe to it.
@@ -47,7 +47,7 @@ type topic struct {
 	stream string
 	groups []*group
 	next   int64 // the next event number to pass to the groups; noNext for $all and after a hard delete
-	marked bool  // the topic is already queued as having new events; guarded by news.mu
+	queued bool  // the topic is already queued as having new events; guarded by inbox.mu
 
 	nextInLog store.Position // the log position from which to pass new events to the groups; used only for $all
 }
@@ -74,7 +74,7 @@ const maxGroups = 1000
 func New(n *core.Node) *Service {
 	s := &Service{
 		node: n, wake: make(chan struct{}, 1),
-		news:  news{watched: make(map[string]*topic)},
+		inbox: inbox{watched: make(map[string]*topic)},
 		byKey: make(map[string]*group), topics: make(map[string]*topic),
 		byID: make(map[messages.ID][]*Member), bySession: make(map[any]*list.List),
 		deleting: make(map[string]int), configStored: make(map[string]bool),
@@ -170,7 +170,7 @@ func (s *Service) remove(g *group) {
 	is := func(other *group) bool { return other == g }
 	delete(s.byKey, g.key)
 	s.entries = slices.DeleteFunc(s.entries, is)
-	s.unfinished = slices.DeleteFunc(s.unfinished, is)
+	s.readQueue = slices.DeleteFunc(s.readQueue, is)
 	s.count.Store(int64(len(s.entries)))
 
 	if g.topic.groups = slices.DeleteFunc(g.topic.groups, is); len(g.topic.groups) == 0 {
@@ -192,21 +192,21 @@ func (s *Service) Take(stream, name string, n, bytes int) (taken []groups.Taken,
 }
 
 // Ack passes a consumer's acks to the group with the given key.
-func (s *Service) Ack(key []byte, of messages.ID, ids []uuid.UUID) {
+func (s *Service) Ack(key []byte, consumerID messages.ID, ids []uuid.UUID) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if g := s.byKey[string(key)]; g != nil && g.filterErr == nil {
-		g.Ack(groups.ID(of), ids)
+		g.Ack(groups.ID(consumerID), ids)
 		s.readForGroup(g)
 	}
 }
 
 // Nak passes a consumer's nacks to the group with the given key.
-func (s *Service) Nak(key []byte, of messages.ID, ids []uuid.UUID, action groups.Action, text string) {
+func (s *Service) Nak(key []byte, consumerID messages.ID, ids []uuid.UUID, action groups.Action, text string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if g := s.byKey[string(key)]; g != nil && g.filterErr == nil {
-		g.Nak(groups.ID(of), ids, action, text)
+		g.Nak(groups.ID(consumerID), ids, action, text)
 		s.readForGroup(g)
 	}
 }

@@ -35,7 +35,7 @@ type projection struct {
 	typ    string // the event type of the links
 	// The metadata of every link begins with one of these prefixes, which contain the projection's number. EventStoreDB
 	// 5.0 renumbered some projections, so the second prefix is for 5.0 and later.
-	start, newerStart string
+	metadataPrefix, newerMetadataPrefix string
 }
 
 // projections lists the system projections in the same order as EventStoreDB.
@@ -228,9 +228,9 @@ func (p *Projector) add(id id, name, origin string, s *source, data func([]byte)
 
 	// The metadata starts with "$v":"PROJECTION:EPOCH:VERSION:FORMAT", as on EventStoreDB.
 	if p.isNewer() {
-		b = append(b, projections[id].newerStart...)
+		b = append(b, projections[id].newerMetadataPrefix...)
 	} else {
-		b = append(b, projections[id].start...)
+		b = append(b, projections[id].metadataPrefix...)
 	}
 	epoch := p.switches[id].epoch
 	b = append(strconv.AppendInt(b, epoch, 10), ':')
@@ -380,7 +380,7 @@ func asLink(r *store.Record) (link writtenLink, ok bool) {
 			continue
 		}
 
-		older, newer := bytes.HasPrefix(e.Metadata, []byte(p.start)), bytes.HasPrefix(e.Metadata, []byte(p.newerStart))
+		older, newer := bytes.HasPrefix(e.Metadata, []byte(p.metadataPrefix)), bytes.HasPrefix(e.Metadata, []byte(p.newerMetadataPrefix))
 		epoch, stamped := core.LinkEpoch(e.Metadata)
 		if (older || newer) && stamped && json.Unmarshal(e.Metadata, &m) == nil && m.Commit != nil && m.Prepare != nil && *m.Commit < r.Commit {
 			cause := store.Position{Commit: *m.Commit, Prepare: *m.Prepare}

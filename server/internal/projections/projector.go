@@ -90,16 +90,16 @@ func (p *Projector) Committed(streams []string) {
 
 // Hold postpones the indexing of events that are committed from now on, until release is called.
 func (p *Projector) Hold() (release func()) {
-	end := p.holds.Add(p.node.Store)
+	releaseHold := p.holds.Add(p.node.Store)
 	return func() {
-		end()
+		releaseHold()
 		core.Signal(p.wake)
 	}
 }
 
 // Run writes links until the server is closed.
 func (p *Projector) Run() {
-	err := p.begin()
+	err := p.initPosition()
 	for more := true; err == nil; {
 		if !more {
 			select {
@@ -110,8 +110,8 @@ func (p *Projector) Run() {
 		}
 
 		if more, err = p.step(); errors.Is(err, core.ErrNotStored) {
-			if more, err = true, p.pause(); err == nil && p.node.InCluster() {
-				err = p.begin()
+			if more, err = true, p.waitBeforeRetry(); err == nil && p.node.InCluster() {
+				err = p.initPosition()
 			}
 		}
 	}
@@ -121,12 +121,12 @@ func (p *Projector) Run() {
 	}
 }
 
-// begin determines the log position at which indexing resumes. In a cluster, it first waits until this node is the
-// leader.
-func (p *Projector) begin() error {
+// initPosition determines the log position at which indexing resumes. In a cluster, it first waits until this node is
+// the leader.
+func (p *Projector) initPosition() error {
 	if p.node.InCluster() {
 		for p.batch.Term = p.node.Leadership(); p.batch.Term == 0; p.batch.Term = p.node.Leadership() {
-			if err := p.pause(); err != nil {
+			if err := p.waitBeforeRetry(); err != nil {
 				return err
 			}
 		}
@@ -150,7 +150,7 @@ func (p *Projector) step() (more bool, err error) {
 		p.batch.buf = nil // free a buffer that grew unusually large because of a long name
 	}
 
-	var failed error
+	var indexErr error
 	err = p.node.View().LendingStore().Log(p.next, at, func(r *store.Record) bool {
 		// While indexing is on hold, stop only at an event that would get links. If we also stopped at other records,
 		// such as our own links, Wait would block although all earlier events are indexed.
@@ -162,12 +162,12 @@ func (p *Projector) step() (more bool, err error) {
 			return false
 		}
 
-		failed = p.index(r)
+		indexErr = p.index(r)
 		p.next = r.Position().Next()
-		return failed == nil
+		return indexErr == nil
 	})
 	if err == nil {
-		err = failed
+		err = indexErr
 	}
 
 	if err == nil && len(p.batch.Links) > 0 {
@@ -198,12 +198,12 @@ func (p *Projector) write() error {
 	}
 }
 
-// storeAgain is how long the projector waits before retrying a failed write or checking for leadership again.
-const storeAgain = time.Second
+// retryDelay is how long the projector waits before retrying a failed write or checking for leadership again.
+const retryDelay = time.Second
 
-func (p *Projector) pause() error {
+func (p *Projector) waitBeforeRetry() error {
 	select {
-	case <-time.After(storeAgain):
+	case <-time.After(retryDelay):
 		return nil
 	case <-p.node.Stop:
 		return core.ErrClosed
@@ -221,9 +221,9 @@ func (p *Projector) indexedTo(at int64, all, held bool) {
 		s := &p.switches[i]
 		s.events += p.seen[i]
 		switch {
-		case s.runs && all && !held:
+		case s.running && all && !held:
 			s.position = max(s.position, at)
-		case s.runs:
+		case s.running:
 			s.position = max(s.position, p.next.Commit)
 		}
 	}

@@ -39,19 +39,19 @@ func hasReset(streams []string) bool {
 }
 
 // lastReset returns a projection's epoch as of the commit at, and the position of the reset that started the epoch.
-func (p *Projector) lastReset(id id, at int64) (epoch int64, began store.Position, err error) {
+func (p *Projector) lastReset(id id, at int64) (epoch int64, resetAt store.Position, err error) {
 	stream := streamPrefix + projections[id].name + resetsSuffix
 	head, err := p.node.Store.Head(stream, at)
 	if err != nil || head.Last < 0 {
-		return firstEpoch, began, err
+		return firstEpoch, resetAt, err
 	}
 
 	err = p.node.Store.Events(stream, head.Last, head.Last, at, func(r *store.Record) bool {
-		began = r.Position()
+		resetAt = r.Position()
 		return false
 	})
 	// On EventStoreDB, the first reset starts epoch 2, so we number epochs the same way.
-	return head.Last + 2, began, err
+	return head.Last + 2, resetAt, err
 }
 
 // applyResets rewinds each newly reset projection to the start of the log. The caller must hold p.mu.
@@ -67,11 +67,11 @@ func (p *Projector) applyResets() error {
 			continue
 		}
 
-		if s.runs {
-			p.goBackTo(store.Position{})
+		if s.running {
+			p.rewindTo(store.Position{})
 		}
 		s.epoch, s.from = epoch, store.Position{}
-		s.events, s.position, s.began = 0, -1, -1
+		s.events, s.position, s.startedAt = 0, -1, -1
 	}
 	return nil
 }

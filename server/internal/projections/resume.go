@@ -19,15 +19,15 @@ func (p *Projector) resume() error {
 
 	var s search
 	s.needsNewer = p.has(byCorrelation)
-	for i := range s.of {
+	for i := range s.byID {
 		var err error
-		if s.of[i].epoch, s.of[i].reset, err = p.lastReset(id(i), at); err != nil {
+		if s.byID[i].epoch, s.byID[i].reset, err = p.lastReset(id(i), at); err != nil {
 			return err
 		}
 		if p.bookmarks[i], err = p.lastBookmark(id(i), at); err != nil {
 			return err
 		}
-		s.of[i].bookmark = p.bookmarks[i]
+		s.byID[i].bookmark = p.bookmarks[i]
 	}
 
 	if err := p.node.Store.LogBackward(store.Position{Commit: at + 1}, at, s.visit); err != nil {
@@ -40,7 +40,7 @@ func (p *Projector) resume() error {
 	p.next = s.newest
 	for i := range p.switches {
 		state := &p.switches[i]
-		if state.epoch, state.from = s.of[i].epoch, s.start(id(i)); state.runs && state.from.Before(p.next) {
+		if state.epoch, state.from = s.byID[i].epoch, s.start(id(i)); state.running && state.from.Before(p.next) {
 			p.next = state.from
 		}
 	}
@@ -49,7 +49,7 @@ func (p *Projector) resume() error {
 
 // search collects the state of a backward scan of the log, which finds where each projection left off.
 type search struct {
-	of [projectionsCount]struct {
+	byID [projectionsCount]struct {
 		epoch int64
 		reset store.Position // the position of the reset that started the current epoch
 		after store.Position // just past the last event that the projection indexed in this epoch; zero until found
@@ -65,7 +65,7 @@ type search struct {
 func (s *search) visit(r *store.Record) (more bool) {
 	if link, ok := asLink(r); ok {
 		after := link.cause.Next()
-		if own := &s.of[link.by]; link.epoch == own.epoch && own.after == (store.Position{}) {
+		if own := &s.byID[link.by]; link.epoch == own.epoch && own.after == (store.Position{}) {
 			own.after = after
 		}
 		if s.newest = laterOf(s.newest, after); link.newer {
@@ -77,7 +77,7 @@ func (s *search) visit(r *store.Record) (more bool) {
 	// a link to a newer event.
 	passed := func(p store.Position) bool { return r.Position().Before(p) }
 	more = !passed(s.newest) || s.needsNewer && !passed(s.newestNewer)
-	for _, own := range s.of {
+	for _, own := range s.byID {
 		more = more || own.epoch != firstEpoch && own.after == (store.Position{}) && !passed(own.reset)
 	}
 	return more
@@ -85,7 +85,7 @@ func (s *search) visit(r *store.Record) (more bool) {
 
 // start returns the log position at which a projection resumes, based on the completed scan.
 func (s *search) start(id id) store.Position {
-	switch own := s.of[id]; {
+	switch own := s.byID[id]; {
 	case own.bookmark.Behind && own.bookmark.Epoch == own.epoch:
 		// An older release that ignores the stored position may have written more links since, so use the later
 		// position.

@@ -135,8 +135,8 @@ func TestALogWithoutCorrelations(t *testing.T) {
 	require.Len(t, l.data("$streams"), 2)
 }
 
-// TestWaitEnds checks that Wait returns when its context ends and when the server is closed.
-func TestWaitEnds(t *testing.T) {
+// TestWaitReturns checks that Wait returns when its context is done and when the server is closed.
+func TestWaitReturns(t *testing.T) {
 	l := openLog(t)
 	l.append("s", messages.NewEvent{Type: "t"})
 	p := New(l.Node)

@@ -11,21 +11,21 @@ import (
 // projections run, unless the server stops them before calling Run.
 type switchState struct {
 	// These fields need no lock, because only the Run goroutine uses them.
-	runs  bool
-	epoch int64          // written into each link; changes when the projection is reset
-	from  store.Position // the projection has already indexed all events before this position
+	running bool
+	epoch   int64          // written into each link; changes when the projection is reset
+	from    store.Position // the projection has already indexed all events before this position
 
 	// Projector.mu guards these fields.
-	wanted       bool
+	enabled      bool
 	version      int64 // incremented by every request to start or stop the projection
 	shownVersion int64 // the version when the projection was last started; clients see this value
 	events       int64 // how many events the projection has processed since it was last started
 	position     int64 // the commit position up to which the projection has read the log
-	began        int64 // the position when the projection was last started, or -1 for the start of the log
+	startedAt    int64 // the position when the projection was last started, or -1 for the start of the log
 }
 
 func newSwitch() switchState {
-	return switchState{runs: true, epoch: firstEpoch, wanted: true, version: 1, shownVersion: 1, position: -1, began: -1}
+	return switchState{running: true, epoch: firstEpoch, enabled: true, version: 1, shownVersion: 1, position: -1, startedAt: -1}
 }
 
 // applySwitches carries out the pending requests to stop, start or reset projections. When a stopped projection is
@@ -41,22 +41,22 @@ func (p *Projector) applySwitches() error {
 
 	for i := range p.switches {
 		switch s := &p.switches[i]; {
-		case s.runs && !s.wanted:
-			s.runs = false
+		case s.running && !s.enabled:
+			s.running = false
 			s.from = laterOf(s.from, p.next)
-		case !s.runs && s.wanted:
-			p.goBackTo(s.from)
-			s.runs = true
+		case !s.running && s.enabled:
+			p.rewindTo(s.from)
+			s.running = true
 		}
 	}
 	return p.applyResets()
 }
 
-// goBackTo rewinds the projector to an earlier log position, so that one projection can catch up. The running
+// rewindTo rewinds the projector to an earlier log position, so that one projection can catch up. The running
 // projections first record how far they got, so that they do not index any event twice.
-func (p *Projector) goBackTo(position store.Position) {
+func (p *Projector) rewindTo(position store.Position) {
 	for i := range p.switches {
-		if s := &p.switches[i]; s.runs {
+		if s := &p.switches[i]; s.running {
 			s.from = laterOf(s.from, p.next)
 		}
 	}
@@ -75,7 +75,7 @@ func laterOf(a, b store.Position) store.Position {
 // wants reports whether a projection is running and has not yet indexed the record.
 func (p *Projector) wants(id id, r *store.Record) bool {
 	s := &p.switches[id]
-	return s.runs && !r.Position().Before(s.from)
+	return s.running && !r.Position().Before(s.from)
 }
 
 // Switch starts or stops a projection, which has to exist.
@@ -83,10 +83,10 @@ func (p *Projector) Switch(name string, run bool) {
 	p.mu.Lock()
 	s := &p.switches[slices.IndexFunc(projections[:], func(known projection) bool { return known.name == name })]
 	s.version++
-	if s.wanted != run {
-		s.wanted, p.switchesChanged = run, true
+	if s.enabled != run {
+		s.enabled, p.switchesChanged = run, true
 		if run {
-			s.shownVersion, s.events, s.began = s.version, 0, s.position
+			s.shownVersion, s.events, s.startedAt = s.version, 0, s.position
 			p.indexed = -1 // make Wait block until the started projection has caught up
 		}
 	}
@@ -140,10 +140,10 @@ func (p *Projector) States() []State {
 		s := &p.switches[i]
 		epoch, _, _ := p.lastReset(id(i), tip) // the error is ignored here, because Run logs failures to read the store
 		state := State{
-			Name: projections[i].name, Running: s.wanted, Version: s.shownVersion + max(epoch-1, 0), Epoch: epoch, Events: s.events,
-			Position: positionOf(s.position), Checkpoint: positionOf(s.began), Progress: 100,
+			Name: projections[i].name, Running: s.enabled, Version: s.shownVersion + max(epoch-1, 0), Epoch: epoch, Events: s.events,
+			Position: positionOf(s.position), Checkpoint: positionOf(s.startedAt), Progress: 100,
 		}
-		if !s.wanted {
+		if !s.enabled {
 			state.Checkpoint = state.Position
 		}
 		if tip > 0 && s.position < tip {

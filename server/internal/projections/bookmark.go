@@ -39,7 +39,7 @@ func (p *Projector) addBookmarks(atEnd bool) [projectionsCount]bookmark {
 		s := &p.switches[i]
 		switch {
 		case !p.has(id(i)):
-		case !s.runs:
+		case !s.running:
 			all[i] = bookmark{true, s.epoch, s.from.Commit, s.from.Prepare}
 		case atEnd:
 			all[i] = bookmark{}
