@@ -85,7 +85,8 @@ type table struct {
 
 // add records that m was delivered and now awaits an ack. With a timeout of 0, the message never expires.
 func (t *table) add(m *Message, timeout time.Duration, now time.Time) {
-	m.outstanding, m.sent = true, now
+	m.outstanding = true
+	m.sent = now
 	t.size++
 
 	if t.byID == nil {

@@ -135,10 +135,17 @@ type Group struct {
 // New returns a group that resumes after checkpoint. If checkpoint is nil, it starts at settings.StartFrom.
 func New(settings Settings, checkpoint *int64, out Outputs, now func() time.Time) *Group {
 	g := &Group{
-		settings: settings, out: out, now: now, strategy: newStrategy(settings.Strategy),
-		next: max(settings.StartFrom, 0), live: settings.StartFrom < 0,
+		settings:   settings,
+		out:        out,
+		now:        now,
+		strategy:   newStrategy(settings.Strategy),
+		next:       max(settings.StartFrom, 0),
+		live:       settings.StartFrom < 0,
 		liveBuffer: eventRing{limit: min(int(settings.LiveBuffer), maxBuffer)},
-		lastSent:   -1, checkpoint: -1, lastKnown: -1, lastStats: now(),
+		lastSent:   -1,
+		checkpoint: -1,
+		lastKnown:  -1,
+		lastStats:  now(),
 	}
 
 	if checkpoint != nil {
@@ -234,7 +241,8 @@ func (g *Group) Live(e Event) {
 		if g.buffer.len() < g.settings.buffer() {
 			g.buffer.add(item{Event: e})
 		} else {
-			g.live, g.next = false, e.Number() // the buffer is full, so read this event from history later
+			g.live = false // the buffer is full, so read this event from history later
+			g.next = e.Number()
 		}
 	}
 
@@ -339,8 +347,13 @@ func (g *Group) Close() {
 	for _, c := range g.consumers {
 		c.Receiver.Drop()
 	}
-	g.consumers, g.free = nil, 0
-	g.reading, g.replaying, g.live, g.closed = false, false, true, true
+
+	g.consumers = nil
+	g.free = 0
+	g.reading = false
+	g.replaying = false
+	g.live = true
+	g.closed = true
 }
 
 // Ack finishes the messages that a consumer has acknowledged. Unknown IDs are ignored.
@@ -441,14 +454,16 @@ func (g *Group) insertRetry(it item) {
 // park starts writing m to the parked stream. The message occupies its consumer's slot until the write completes,
 // unless an ack or nack frees the slot earlier.
 func (g *Group) park(m *Message, reason string) {
-	m.reason, m.parking = reason, true
+	m.reason = reason
+	m.parking = true
 	g.table.endOutstanding(m)
 	g.out.Park(m)
 }
 
 // Parked reports the result of Outputs.Park. A failed write is retried, up to parkAttempts attempts in total.
 func (g *Group) Parked(m *Message, written bool) {
-	if m.parkWrites++; !written && m.parkWrites < parkAttempts {
+	m.parkWrites++
+	if !written && m.parkWrites < parkAttempts {
 		g.out.Park(m)
 		return
 	}
@@ -480,7 +495,9 @@ func (g *Group) Tick() {
 
 // push delivers queued messages to the consumers that have free slots. Retries go first.
 func (g *Group) push() {
-	_ = g.retrying.offer(g.send) && g.buffer.offer(g.send)
+	if g.retrying.offer(g.send) {
+		g.buffer.offer(g.send)
+	}
 }
 
 // send tries to deliver a queued event to the consumer that the group's strategy chooses.
@@ -509,7 +526,8 @@ func (g *Group) start(it *item, c *Consumer) *Message {
 	if m == nil {
 		m = &Message{Event: it.Event}
 	}
-	m.Retries, m.consumer = it.retries, c
+	m.Retries = it.retries
+	m.consumer = c
 
 	timeout := milliseconds(g.settings.MessageTimeout)
 	if timeout == 0 && g.rulesFor(c).ZeroTimeout {
@@ -531,7 +549,8 @@ func (g *Group) Take(n, bytes int) (taken []Taken) {
 		if len(taken) == n || g.table.size >= MaxInFlight {
 			return noCapacity
 		}
-		if bytes -= it.size(); bytes < 0 && len(taken) > 0 {
+		bytes -= it.size()
+		if bytes < 0 && len(taken) > 0 {
 			return noCapacity
 		}
 
@@ -540,7 +559,9 @@ func (g *Group) Take(n, bytes int) (taken []Taken) {
 		return sent
 	}
 
-	_ = g.retrying.offer(take) && g.buffer.offer(take)
+	if g.retrying.offer(take) {
+		g.buffer.offer(take)
+	}
 	return taken
 }
 
@@ -549,7 +570,9 @@ func (g *Group) Replay(before int64) {
 	if g.replaying || before <= 0 {
 		return
 	}
-	g.replaying, g.replayNext, g.replayTo = true, 0, before
+	g.replaying = true
+	g.replayNext = 0
+	g.replayTo = before
 }
 
 // ParkedPage hands the group the page of the parked stream that it asked for.
@@ -597,7 +620,9 @@ func (g *Group) checkpointIfDue(tick bool) {
 		return
 	}
 
-	g.checkpointAt, g.checkpoint, g.writing = now, number, true
+	g.checkpointAt = now
+	g.checkpoint = number
+	g.writing = true
 	if g.log != nil {
 		g.log.checkpoint = at
 	}

@@ -64,7 +64,8 @@ func NewOnLog(settings Settings, checkpoint store.Position, out Outputs, now fun
 	switch {
 	case checkpoint == NoPosition:
 	case settings.Log.Filter != nil && settings.Log.Lossy:
-		g.log.next, g.log.dropFirst = checkpoint, true
+		g.log.next = checkpoint
+		g.log.dropFirst = true
 	default:
 		g.log.next = checkpoint.Next()
 	}
@@ -95,7 +96,8 @@ func (g *Group) LiveInLog(e Event, matches bool) {
 	case g.buffer.len() < g.settings.buffer():
 		g.buffer.add(item{Event: e})
 	default:
-		g.live, g.log.next = false, at
+		g.live = false
+		g.log.next = at
 	}
 	g.push()
 }
@@ -104,7 +106,8 @@ func (g *Group) LiveInLog(e Event, matches bool) {
 // instead of passing the events from that position on to LiveInLog.
 func (g *Group) FallBehind(at store.Position) {
 	if g.live {
-		g.live, g.log.next = false, at
+		g.live = false
+		g.log.next = at
 		g.requestPage()
 	}
 }
@@ -138,7 +141,10 @@ func (g *Group) PageOfLog(p *LogPage) {
 	for p.End && g.liveBuffer.n > 0 {
 		g.liveBuffer.drop()
 	}
-	g.log.next, g.log.dropFirst, g.reading, g.live = p.Next, false, false, p.End
+	g.log.next = p.Next
+	g.log.dropFirst = false
+	g.reading = false
+	g.live = p.End
 
 	g.requestPage()
 	g.push()
@@ -149,7 +155,8 @@ func (g *Group) skipFiltered(at store.Position, count int64) {
 	// Moving the checkpoint past events that are still buffered would lose them after a restart. Only a group that
 	// emulates this EventStoreDB bug does so.
 	if g.buffer.len() == 0 || g.settings.Log.Lossy {
-		g.next, g.log.lastNumbered = g.next+count, at
+		g.next += count
+		g.log.lastNumbered = at
 		g.checkpointIfDue(false)
 	}
 }
@@ -159,7 +166,8 @@ func (g *Group) skipFiltered(at store.Position, count int64) {
 func (g *Group) assignOffset(e *Event) {
 	if g.log != nil && !e.Replayed && e.Offset == nil {
 		e.Offset = &Offset{Number: g.next, Previous: g.log.lastNumbered}
-		g.next, g.log.lastNumbered = g.next+1, e.Record.Position()
+		g.next++
+		g.log.lastNumbered = e.Record.Position()
 	}
 }
 

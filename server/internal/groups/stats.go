@@ -57,23 +57,41 @@ func (g *Group) Stats() Stats {
 	}
 
 	s := Stats{
-		Settings: g.settings, Status: g.status(), Total: g.total, SinceLast: g.total - g.lastTotal,
-		Checkpoint: g.checkpoint, LastKnown: g.lastKnown, Buffered: g.buffer.len(), Aside: g.liveBuffer.n,
-		Retrying: g.retrying.len(), InFlight: g.table.size,
+		Settings:       g.settings,
+		Status:         g.status(),
+		Total:          g.total,
+		SinceLast:      g.total - g.lastTotal,
+		Checkpoint:     g.checkpoint,
+		LastKnown:      g.lastKnown,
+		CheckpointText: numberText(g.checkpoint),
+		LastKnownText:  numberText(g.lastKnown),
+		Buffered:       g.buffer.len(),
+		Aside:          g.liveBuffer.n,
+		Retrying:       g.retrying.len(),
+		InFlight:       g.table.size,
 	}
-	s.CheckpointText, s.LastKnownText = numberText(s.Checkpoint), numberText(s.LastKnown)
 	if g.log != nil {
-		s.Checkpoint, s.CheckpointText, s.LastKnownText = -1, positionText(g.log.checkpoint), positionText(g.log.lastKnown)
+		s.Checkpoint = -1
+		s.CheckpointText = positionText(g.log.checkpoint)
+		s.LastKnownText = positionText(g.log.lastKnown)
 	}
 	s.PerSecond = perSecond(s.SinceLast)
-	g.lastStats, g.lastTotal = now, g.total
+	g.lastStats = now
+	g.lastTotal = g.total
 
 	for _, c := range g.consumers {
 		since := c.total - c.lastTotal
 		c.lastTotal = c.total
 		s.Consumers = append(s.Consumers, ConsumerStats{
-			From: c.From, User: c.User, Name: c.Name, PerSecond: perSecond(since), Total: c.total, SinceLast: since,
-			Free: c.free(), InFlight: c.slotsInUse, Measured: c.latencies.measurements(),
+			From:      c.From,
+			User:      c.User,
+			Name:      c.Name,
+			PerSecond: perSecond(since),
+			Total:     c.total,
+			SinceLast: since,
+			Free:      c.free(),
+			InFlight:  c.slotsInUse,
+			Measured:  c.latencies.measurements(),
 		})
 	}
 	return s

@@ -24,8 +24,11 @@ func (s *Service) lastCheckpoint(g *group) ([]byte, error) {
 	}
 
 	_, event, err := s.node.View().Event(g.checkpoint, -1)
-	if err != nil || event == nil || event.Type != typeGroupCheckpoint && event.Type != typeGroupCheckpoint246 {
+	if err != nil || event == nil {
 		return nil, err
+	}
+	if event.Type != typeGroupCheckpoint && event.Type != typeGroupCheckpoint246 {
+		return nil, nil
 	}
 	return core.EventData(event.Encoded), nil
 }

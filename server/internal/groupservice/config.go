@@ -51,7 +51,8 @@ func (s *Service) storeConfig(u *access.User, onLog bool, done Done) {
 			continue
 		}
 		if !onLog && s.node.Dialect.Generation >= core.Generation2110 {
-			entry.StartPosition, entry.StartFrom = strconv.FormatInt(entry.StartFrom, 10), 0
+			entry.StartPosition = strconv.FormatInt(entry.StartFrom, 10)
+			entry.StartFrom = 0
 		}
 		config.Entries = append(config.Entries, entry)
 	}
@@ -70,7 +71,8 @@ func (s *Service) storeConfig(u *access.User, onLog bool, done Done) {
 	}
 
 	s.configStored[stream] = true
-	s.node.WriteAsync(stream, core.ExpectAny, core.JSONEvent(eventType, dotnet.EncodeIndented(&config)), func(a *messages.AppendCompleted) {
+	event := core.JSONEvent(eventType, dotnet.EncodeIndented(&config))
+	s.node.WriteAsync(stream, core.ExpectAny, event, func(a *messages.AppendCompleted) {
 		if a.Result != messages.Success {
 			done(Failed, textNotStored+a.Message)
 			return

@@ -84,7 +84,8 @@ func (s *Service) Committed(streams []string) {
 	anyQueued := false
 	enqueue := func(stream string) {
 		if t := s.inbox.watched[stream]; t != nil && !t.queued {
-			t.queued, anyQueued = true, true
+			t.queued = true
+			anyQueued = true
 			s.inbox.written = append(s.inbox.written, t)
 		}
 	}
@@ -170,7 +171,8 @@ func (s *Service) tick() {
 // deliverNewEvents passes the events committed to a stream since the previous call to all groups on that stream.
 func (s *Service) deliverNewEvents(t *topic, v core.View) {
 	if t.stream == access.AllStreams {
-		s.succeeded(t.deliverLog(v))
+		err := t.deliverLog(v)
+		s.succeeded(err)
 	}
 	if t.next == noNext {
 		return
@@ -213,7 +215,10 @@ func (s *Service) readForGroup(g *group) {
 		s.deliverNewEvents(g.topic, v)
 
 		if g.Settings().Log != nil && !r.Parked {
-			if g.filterErr != nil || !s.succeeded(g.readLogPage(v, r.Count)) {
+			if g.filterErr != nil {
+				return
+			}
+			if err := g.readLogPage(v, r.Count); !s.succeeded(err) {
 				return
 			}
 			if g.filter.TurnIsOver() {

@@ -46,7 +46,8 @@ func (t *topic) deliverLog(v core.View) error {
 	}
 
 	return v.Store.Log(t.nextInLog, v.At, func(r *store.Record) bool {
-		if t.nextInLog = r.Position().Next(); isForLogGroups(r) {
+		t.nextInLog = r.Position().Next()
+		if isForLogGroups(r) {
 			for _, g := range t.groups {
 				g.deliverNew(v, r)
 			}
@@ -92,16 +93,20 @@ func (g *group) readLogPage(v core.View, count int) error {
 
 	g.filter.BeginTurn()
 	err := v.Store.Log(p.Next, v.At, func(r *store.Record) bool {
-		if p.End = len(p.Matched) < count && records > 0 && bytes > 0 && !g.filter.TurnIsOver(); !p.End {
+		p.End = len(p.Matched) < count && records > 0 && bytes > 0 && !g.filter.TurnIsOver()
+		if !p.End {
 			return false
 		}
 
-		p.Next, records, bytes = r.Position().Next(), records-1, bytes-len(r.Encoded)
+		p.Next = r.Position().Next()
+		records--
+		bytes -= len(r.Encoded)
 		if !isForLogGroups(r) {
 			return true
 		}
 
-		if p.Examined++; p.Examined == 1 {
+		p.Examined++
+		if p.Examined == 1 {
 			p.First = r.Position()
 		}
 		if g.matches(r) {
@@ -110,7 +115,8 @@ func (g *group) readLogPage(v core.View, count int) error {
 		return g.filterErr == nil
 	})
 
-	if p.End = p.End && err == nil; g.filterErr == nil {
+	p.End = p.End && err == nil
+	if g.filterErr == nil {
 		g.PageOfLog(&p)
 	}
 	return err

@@ -155,7 +155,7 @@ func (s *Service) Update(u *access.User, settings *groups.Settings, done Done) {
 	switch badSettings := s.checkSettings(settings); {
 	case badStream != "" && s.node.Dialect.Generation >= core.Generation2110:
 		done(Failed, badStream)
-	case g == nil, badStream != "":
+	case g == nil || badStream != "":
 		done(DoesNotExist, noSuchGroup(settings.Group))
 	case !groups.KnownStrategy(settings.Strategy):
 		done(Failed, "Consumer strategy "+settings.Strategy+" does not exist.")
@@ -175,8 +175,10 @@ func (s *Service) replace(u *access.User, old *group, settings *groups.Settings,
 		} else if ok, err := s.node.View().CanReadFrom(l.Start.Commit); s.succeeded(err) {
 			l.BadStart = !ok
 		}
-		if l.Lossy = true; old != nil {
-			l.Filter, l.Lossy = old.Settings().Log.Filter, old.Settings().Log.Lossy
+		l.Lossy = true
+		if old != nil {
+			l.Filter = old.Settings().Log.Filter
+			l.Lossy = old.Settings().Log.Lossy
 		}
 	}
 
@@ -228,7 +230,8 @@ func (s *Service) delete(u *access.User, stream, name string, onLog bool, done D
 	s.deleting[g.key]++
 	s.node.DeleteAsync(g.checkpoint, core.ExpectAny, func(*messages.AppendCompleted) {
 		s.runLater(func() {
-			if s.deleting[g.key]--; s.deleting[g.key] == 0 {
+			s.deleting[g.key]--
+			if s.deleting[g.key] == 0 {
 				delete(s.deleting, g.key)
 			}
 		})

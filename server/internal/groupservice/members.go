@@ -62,7 +62,8 @@ func (s *Service) Connect(stream, name string, m *Member, confirm func(key strin
 	}
 	m.inSession = members.PushBack(m)
 
-	if g.Connect(&m.Consumer); g.faulted {
+	g.Connect(&m.Consumer)
+	if g.faulted {
 		g.Unsubscribe(&m.Consumer)
 	}
 	s.readForGroup(g)
@@ -132,7 +133,8 @@ func (m *Member) Dropped() {
 	}
 
 	members := s.bySession[m.Session]
-	if members.Remove(m.inSession); members.Len() == 0 {
+	members.Remove(m.inSession)
+	if members.Len() == 0 {
 		delete(s.bySession, m.Session)
 	}
 }

@@ -72,14 +72,17 @@ const maxGroups = 1000
 
 // New returns a service without groups. Load reads them from the log.
 func New(n *core.Node) *Service {
-	s := &Service{
-		node: n, wake: make(chan struct{}, 1),
-		inbox: inbox{watched: make(map[string]*topic)},
-		byKey: make(map[string]*group), topics: make(map[string]*topic),
-		byID: make(map[messages.ID][]*Member), bySession: make(map[any]*list.List),
-		deleting: make(map[string]int), configStored: make(map[string]bool),
+	return &Service{
+		node:         n,
+		wake:         make(chan struct{}, 1),
+		inbox:        inbox{watched: make(map[string]*topic)},
+		byKey:        make(map[string]*group),
+		topics:       make(map[string]*topic),
+		byID:         make(map[messages.ID][]*Member),
+		bySession:    make(map[any]*list.List),
+		deleting:     make(map[string]int),
+		configStored: make(map[string]bool),
 	}
-	return s
 }
 
 // Running reports whether the service has loaded the stored groups and has not stopped them since. It is briefly false
@@ -105,16 +108,20 @@ func Key(stream, name string) string { return stream + "::" + name }
 func (s *Service) add(settings *groups.Settings) (*group, error) {
 	key := Key(settings.Stream, settings.Group)
 	g := &group{
-		service: s, key: key,
-		parked: ParkedStream(settings.Stream, settings.Group), checkpoint: streamPrefix + key + checkpointSuffix,
+		service:    s,
+		key:        key,
+		parked:     ParkedStream(settings.Stream, settings.Group),
+		checkpoint: streamPrefix + key + checkpointSuffix,
 	}
 
 	checkpoint, err := s.lastCheckpoint(g)
-	if err == nil && settings.Log != nil {
-		g.filter, err = CompileFilter(settings.Log.Filter)
-	}
 	if err != nil {
 		return nil, err
+	}
+	if settings.Log != nil {
+		if g.filter, err = CompileFilter(settings.Log.Filter); err != nil {
+			return nil, err
+		}
 	}
 
 	t := s.topics[settings.Stream]
@@ -146,7 +153,8 @@ func (s *Service) add(settings *groups.Settings) (*group, error) {
 		}
 		at := parseLogCheckpoint(checkpoint)
 		g.Group = groups.NewOnLog(*settings, at, g, time.Now)
-		if g.faulted = l.BadStart && at == groups.NoPosition; g.faulted {
+		g.faulted = l.BadStart && at == groups.NoPosition
+		if g.faulted {
 			s.node.Log.LogAttrs(context.Background(), slog.LevelWarn, "persistent subscription dropped its consumers because its start is not the position of an event: update its start position",
 				slog.String("group", key), slog.String("start", l.Start.String()))
 		}
@@ -173,7 +181,8 @@ func (s *Service) remove(g *group) {
 	s.readQueue = slices.DeleteFunc(s.readQueue, is)
 	s.count.Store(int64(len(s.entries)))
 
-	if g.topic.groups = slices.DeleteFunc(g.topic.groups, is); len(g.topic.groups) == 0 {
+	g.topic.groups = slices.DeleteFunc(g.topic.groups, is)
+	if len(g.topic.groups) == 0 {
 		s.unwatchStream(g.topic)
 	}
 }

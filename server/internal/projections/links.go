@@ -272,7 +272,11 @@ func (p *Projector) add(id id, name, origin string, s *source, data func([]byte)
 
 	p.batch.buf = b
 	p.batch.Links = append(p.batch.Links, core.Link{
-		Stream: p.names.of(id, name), Type: projections[id].typ, Data: b[start:end:end], Metadata: b[end:len(b):len(b)], Epoch: epoch,
+		Stream:   p.names.of(id, name),
+		Type:     projections[id].typ,
+		Data:     b[start:end:end],
+		Metadata: b[end:len(b):len(b)],
+		Epoch:    epoch,
 	})
 }
 
@@ -382,7 +386,8 @@ func asLink(r *store.Record) (link writtenLink, ok bool) {
 
 		older, newer := bytes.HasPrefix(e.Metadata, []byte(p.metadataPrefix)), bytes.HasPrefix(e.Metadata, []byte(p.newerMetadataPrefix))
 		epoch, stamped := core.LinkEpoch(e.Metadata)
-		if (older || newer) && stamped && json.Unmarshal(e.Metadata, &m) == nil && m.Commit != nil && m.Prepare != nil && *m.Commit < r.Commit {
+		hasVersion := (older || newer) && stamped
+		if hasVersion && json.Unmarshal(e.Metadata, &m) == nil && m.Commit != nil && m.Prepare != nil && *m.Commit < r.Commit {
 			cause := store.Position{Commit: *m.Commit, Prepare: *m.Prepare}
 			return writtenLink{id(i), epoch, cause, !older || id(i) == byCorrelation}, true
 		}

@@ -67,8 +67,12 @@ func (b *pendingBatch) BodyReleased(int) {}
 // New returns a projector for the log of a node. Run starts it.
 func New(n *core.Node) *Projector {
 	p := &Projector{
-		node: n, limit: maxLinks, wake: make(chan struct{}, 1), indexed: -1, changed: make(chan struct{}),
-		batch: pendingBatch{done: make(chan struct{}, 1)},
+		node:    n,
+		limit:   maxLinks,
+		wake:    make(chan struct{}, 1),
+		indexed: -1,
+		changed: make(chan struct{}),
+		batch:   pendingBatch{done: make(chan struct{}, 1)},
 	}
 	for i := range p.switches {
 		if p.has(id(i)) {
@@ -82,7 +86,8 @@ func New(n *core.Node) *Projector {
 func (p *Projector) Committed(streams []string) {
 	if hasReset(streams) {
 		p.mu.Lock()
-		p.switchesChanged, p.indexed = true, -1 // make Wait block until the reset projection has caught up
+		p.switchesChanged = true
+		p.indexed = -1 // make Wait block until the reset projection has caught up
 		p.mu.Unlock()
 	}
 	core.Signal(p.wake)
@@ -109,8 +114,11 @@ func (p *Projector) Run() {
 			}
 		}
 
-		if more, err = p.step(); errors.Is(err, core.ErrNotStored) {
-			if more, err = true, p.waitBeforeRetry(); err == nil && p.node.InCluster() {
+		more, err = p.step()
+		if errors.Is(err, core.ErrNotStored) {
+			more = true
+			err = p.waitBeforeRetry()
+			if err == nil && p.node.InCluster() {
 				err = p.initPosition()
 			}
 		}
@@ -154,11 +162,13 @@ func (p *Projector) step() (more bool, err error) {
 	err = p.node.View().LendingStore().Log(p.next, at, func(r *store.Record) bool {
 		// While indexing is on hold, stop only at an event that would get links. If we also stopped at other records,
 		// such as our own links, Wait would block although all earlier events are indexed.
-		if held = r.Commit > limit && isIndexed(r); held {
+		held = r.Commit > limit && isIndexed(r)
+		if held {
 			at = r.Commit - 1
 			return false
 		}
-		if more = len(p.batch.Links) >= p.limit || len(p.batch.buf) >= maxLinkBytes; more {
+		more = len(p.batch.Links) >= p.limit || len(p.batch.buf) >= maxLinkBytes
+		if more {
 			return false
 		}
 
@@ -166,22 +176,23 @@ func (p *Projector) step() (more bool, err error) {
 		p.next = r.Position().Next()
 		return indexErr == nil
 	})
-	if err == nil {
-		err = indexErr
+	if err != nil {
+		return more, err
+	}
+	if indexErr != nil {
+		return more, indexErr
 	}
 
-	if err == nil && len(p.batch.Links) > 0 {
+	if len(p.batch.Links) > 0 {
 		bookmarks := p.addBookmarks(!more && !held)
-		if err = p.write(); err != nil {
+		if err := p.write(); err != nil {
 			p.next = from
-		} else {
-			p.bookmarks = bookmarks
+			return more, err
 		}
+		p.bookmarks = bookmarks
 	}
-	if err == nil {
-		p.indexedTo(at, !more, held)
-	}
-	return more, err
+	p.indexedTo(at, !more, held)
+	return more, nil
 }
 
 // write sends the batch to the writer and waits for the commit.

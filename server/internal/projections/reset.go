@@ -70,8 +70,11 @@ func (p *Projector) applyResets() error {
 		if s.running {
 			p.rewindTo(store.Position{})
 		}
-		s.epoch, s.from = epoch, store.Position{}
-		s.events, s.position, s.startedAt = 0, -1, -1
+		s.epoch = epoch
+		s.from = store.Position{}
+		s.events = 0
+		s.position = -1
+		s.startedAt = -1
 	}
 	return nil
 }

@@ -40,7 +40,9 @@ func (p *Projector) resume() error {
 	p.next = s.newest
 	for i := range p.switches {
 		state := &p.switches[i]
-		if state.epoch, state.from = s.byID[i].epoch, s.start(id(i)); state.running && state.from.Before(p.next) {
+		state.epoch = s.byID[i].epoch
+		state.from = s.start(id(i))
+		if state.running && state.from.Before(p.next) {
 			p.next = state.from
 		}
 	}
@@ -68,7 +70,8 @@ func (s *search) visit(r *store.Record) (more bool) {
 		if own := &s.byID[link.by]; link.epoch == own.epoch && own.after == (store.Position{}) {
 			own.after = after
 		}
-		if s.newest = laterOf(s.newest, after); link.newer {
+		s.newest = laterOf(s.newest, after)
+		if link.newer {
 			s.newestNewer = laterOf(s.newestNewer, after)
 		}
 	}
@@ -78,7 +81,8 @@ func (s *search) visit(r *store.Record) (more bool) {
 	passed := func(p store.Position) bool { return r.Position().Before(p) }
 	more = !passed(s.newest) || s.needsNewer && !passed(s.newestNewer)
 	for _, own := range s.byID {
-		more = more || own.epoch != firstEpoch && own.after == (store.Position{}) && !passed(own.reset)
+		needsOwnLink := own.epoch != firstEpoch && own.after == (store.Position{}) && !passed(own.reset)
+		more = more || needsOwnLink
 	}
 	return more
 }

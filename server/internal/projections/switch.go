@@ -84,9 +84,12 @@ func (p *Projector) Switch(name string, run bool) {
 	s := &p.switches[slices.IndexFunc(projections[:], func(known projection) bool { return known.name == name })]
 	s.version++
 	if s.enabled != run {
-		s.enabled, p.switchesChanged = run, true
+		s.enabled = run
+		p.switchesChanged = true
 		if run {
-			s.shownVersion, s.events, s.startedAt = s.version, 0, s.position
+			s.shownVersion = s.version
+			s.events = 0
+			s.startedAt = s.position
 			p.indexed = -1 // make Wait block until the started projection has caught up
 		}
 	}
@@ -140,8 +143,14 @@ func (p *Projector) States() []State {
 		s := &p.switches[i]
 		epoch, _, _ := p.lastReset(id(i), tip) // the error is ignored here, because Run logs failures to read the store
 		state := State{
-			Name: projections[i].name, Running: s.enabled, Version: s.shownVersion + max(epoch-1, 0), Epoch: epoch, Events: s.events,
-			Position: positionOf(s.position), Checkpoint: positionOf(s.startedAt), Progress: 100,
+			Name:       projections[i].name,
+			Running:    s.enabled,
+			Version:    s.shownVersion + max(epoch-1, 0),
+			Epoch:      epoch,
+			Events:     s.events,
+			Position:   positionOf(s.position),
+			Checkpoint: positionOf(s.startedAt),
+			Progress:   100,
 		}
 		if !s.enabled {
 			state.Checkpoint = state.Position
