@@ -109,7 +109,7 @@ func (t *table) add(m *Message, timeout time.Duration, now time.Time) {
 }
 
 // find returns the message that a consumer's ack or nack refers to, or nil. If several messages share the event ID, it
-// prefers a message delivered to that consumer, and otherwise returns the oldest outstanding message.
+// prefers a message in one of that consumer's slots, and otherwise returns the oldest outstanding message.
 func (t *table) find(id uuid.UUID, consumerID ID) *Message {
 	var found *Message
 	for m := t.byID[id]; m != nil; m = m.sameID {

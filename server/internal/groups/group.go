@@ -82,8 +82,8 @@ type Rules struct {
 	ZeroTimeout bool
 	// KeepCounts preserves the retry counts of a disconnected consumer's messages, so they may be parked. Since 20.6.
 	KeepCounts bool
-	// ReplaysLast queues replayed messages behind retries, in the order in which they were parked, instead of sorting
-	// them by event number. Since 21.10.
+	// ReplaysLast adds replayed messages to the end of the retry queue, in the order in which they were parked, instead
+	// of sorting them by event number. Since 21.10.
 	ReplaysLast bool
 }
 
@@ -176,7 +176,7 @@ func (g *Group) Wants() (Read, bool) {
 	return Read{}, false
 }
 
-// pageSize requests the next page of history if the group is behind and the buffer has space for more than a batch.
+// requestPage asks for the next page of history if the group is behind and the buffer has space for more than a batch.
 func (g *Group) requestPage() {
 	capacity := g.settings.buffer() - g.retrying.len() - g.buffer.len()
 	if !g.live && capacity > g.settings.batch() {
@@ -196,7 +196,7 @@ func (g *Group) Page(events []Event, next int64, end bool) {
 	switch {
 	case next == g.next: // a page that makes no progress counts as the last page
 		end = true
-	case next > g.next, !end: // next wraps around after the largest event number, so a last page cannot lower g.next
+	case next > g.next, !end: // next wraps around after the largest event number, so a last page must not lower g.next
 		g.next = next
 	}
 	if end && !g.live {
@@ -602,8 +602,8 @@ func (g *Group) ParkedPage(events []Event, next int64, end bool) {
 	g.out.Replayed(done)
 }
 
-// checkpointIfDue writes a checkpoint once CheckpointMax messages have finished since the previous checkpoint. On a
-// clock tick, CheckpointMin messages are enough, provided that the checkpoint interval has elapsed.
+// checkpointIfDue writes a checkpoint once it can advance by at least CheckpointMax events. On a clock tick,
+// CheckpointMin events are enough, provided that the checkpoint interval has elapsed.
 func (g *Group) checkpointIfDue(tick bool) {
 	number, at := g.finishedUpTo()
 	if number == -1 || g.writing || g.closed {

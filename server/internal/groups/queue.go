@@ -40,7 +40,7 @@ func (q *queue) insert(it item) {
 }
 
 // insertBehind adds an item in the order that EventStoreDB uses since 21.10. A message replayed from the parked stream
-// goes to the end of the queue. A retry goes in front of the first retry with a higher event number.
+// goes to the end of the queue. A retry goes in front of the first retry with a higher event number, if there is one.
 func (q *queue) insertBehind(it item) {
 	i := 0
 	for i < q.len() && (it.Replayed || q.at(i).Replayed || q.at(i).Number() <= it.Number()) {

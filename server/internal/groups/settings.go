@@ -23,7 +23,7 @@ type Settings struct {
 	CheckpointAfter int32  `json:"checkPointAfter,omitempty"`  // in milliseconds; 0 disables timed checkpoints
 	CheckpointMin   int32  `json:"minCheckPointCount,omitempty"`
 	CheckpointMax   int32  `json:"maxCheckPointCount,omitempty"`
-	MaxConsumers    int32  `json:"maxSubscriberCount,omitempty"` // 0 means no limit
+	MaxConsumers    int32  `json:"maxSubscriberCount,omitempty"` // 0 leaves only the server's own limit
 	Strategy        string `json:"namedConsumerStrategy,omitempty"`
 
 	Log  *LogSettings `json:"log,omitempty"` // nil unless the group is on $all

@@ -26,8 +26,8 @@ func newStrategy(name string) strategy {
 	}
 }
 
-// rotation rotates through the consumers. For the RoundRobin strategy, it moves to the next consumer after every
-// event. For DispatchToSingle, it moves on only when the current consumer has no free slot.
+// rotation hands events to the consumers in turn. For the RoundRobin strategy, it moves to the next consumer after
+// every event. For DispatchToSingle, it moves on only when the current consumer has no free slot.
 type rotation struct {
 	consumers []*Consumer // treated as a ring, starting at index front
 	front     int

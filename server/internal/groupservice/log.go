@@ -29,8 +29,8 @@ func CompileFilter(f *groups.Filter) (*core.Filter, error) {
 	return core.CompileFilter(f)
 }
 
-// logGroupRules makes groups on $all behave as in EventStoreDB 21.10, whichever version the server emulates. Older
-// versions have no such groups.
+// logGroupRules decides which streams are hidden from groups on $all. It follows EventStoreDB 21.10, whichever version
+// the server emulates, because older versions have no such groups.
 var logGroupRules = core.Rules{Generation: core.Generation2110}
 
 // isForLogGroups reports whether a record is visible to groups on $all. Their own checkpoints and parked messages are

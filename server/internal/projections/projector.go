@@ -35,7 +35,7 @@ type Projector struct {
 
 	mu              sync.Mutex
 	indexed         int64         // all events up to this commit position have been indexed
-	changed         chan struct{} // closed and replaced to wake the waiters whenever indexing advances
+	changed         chan struct{} // closed and replaced to wake the waiters whenever indexed increases
 	switches        [projectionsCount]switchState
 	switchesChanged bool // a request to start, stop or reset a projection has not been applied yet
 }

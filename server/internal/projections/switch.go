@@ -52,7 +52,7 @@ func (p *Projector) applySwitches() error {
 	return p.applyResets()
 }
 
-// rewindTo rewinds the projector to an earlier log position, so that one projection can catch up. The running
+// rewindTo moves the projector back to an earlier log position, so that one projection can catch up. The running
 // projections first record how far they got, so that they do not index any event twice.
 func (p *Projector) rewindTo(position store.Position) {
 	for i := range p.switches {
