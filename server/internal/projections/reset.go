@@ -25,10 +25,13 @@ const (
 // is started.
 func (p *Projector) Reset(name string) error {
 	result, err := p.node.WriteEvent(streamPrefix+name+resetsSuffix, core.ExpectAny, core.JSONEvent(typeReset, []byte("{}")))
-	if err == nil && result != messages.Success {
-		err = fmt.Errorf("the reset of %s was not confirmed: %v", name, result)
+	if err != nil {
+		return err
 	}
-	return err
+	if result != messages.Success {
+		return fmt.Errorf("the reset of %s was not confirmed: %v", name, result)
+	}
+	return nil
 }
 
 // hasReset reports whether any of the streams is a stream in which projection resets are recorded.

@@ -79,7 +79,8 @@ func (s *search) visit(r *store.Record) (more bool) {
 	// A link always comes after its event in the log. So once the scan is past the newest indexed event, it cannot find
 	// a link to a newer event.
 	passed := func(p store.Position) bool { return r.Position().Before(p) }
-	more = !passed(s.newest) || s.needsNewer && !passed(s.newestNewer)
+	needsNewerLink := s.needsNewer && !passed(s.newestNewer)
+	more = !passed(s.newest) || needsNewerLink
 	for _, own := range s.byID {
 		needsOwnLink := own.epoch != firstEpoch && own.after == (store.Position{}) && !passed(own.reset)
 		more = more || needsOwnLink
