@@ -46,7 +46,7 @@
 //
 //	Unknown -> PreMaster -> Master                       it was elected
 //	any -> PreReplica -> CatchingUp (-> Clone) -> Slave  another node was elected
-//	Master -> Unknown                                    no majority for quorumGrace, a leader of a later epoch, or it resigns
+//	Master -> Unknown                                    no majority for quorumGrace, a newer leader, or it resigns
 //	Slave -> Unknown                                     the leader is down, and there is no majority for quorumGrace
 //	Slave -> PreReplica                                  the same, after KeepOldLeader
 //

@@ -7,11 +7,11 @@ import (
 	"github.com/google/uuid"
 )
 
-// promise is the reply to a coordinator. It has what is needed to choose the leader.
+// promise is a node's agreement to take part in an election. It carries the data needed to choose the leader.
 type promise struct {
 	node     int
 	votes    bool
-	ballot   int // of the last entry
+	ballot   int // is the election number under which the node's last log entry was written
 	entries  int
 	leads    bool
 	promoted bool
@@ -19,7 +19,7 @@ type promise struct {
 	instance uuid.UUID
 }
 
-// compare orders promises: the node with the highest one should lead.
+// compare ranks two election candidates. It returns a positive number if p would be the better leader.
 func (p *promise) compare(o *promise) int {
 	leads := func(p *promise) int {
 		switch {
@@ -30,11 +30,12 @@ func (p *promise) compare(o *promise) int {
 		}
 		return 0
 	}
+
 	return cmp.Or(cmp.Compare(p.ballot, o.ballot), cmp.Compare(p.entries, o.entries), cmp.Compare(leads(p), leads(o)),
 		cmp.Compare(p.priority, o.priority), cmp.Compare(p.instance.String(), o.instance.String()), cmp.Compare(p.node, o.node))
 }
 
-// promise returns the promise of this node.
+// promise describes this node as a candidate in an election.
 func (n *node) promise() promise {
 	p := promise{
 		node: n.id, votes: n.votes, ballot: -1, entries: len(n.log), leads: n.leads, promoted: n == n.world.promoted,
@@ -46,16 +47,17 @@ func (n *node) promise() promise {
 	return p
 }
 
-// needed reports whether this node should start an election: it knows no leader, and no election is in progress.
+// needed reports whether this node should start an election, because it has no leader and knows of no ongoing election.
 func (n *node) needed() bool {
 	return n.promised <= n.done && !n.leads && (n.leaderGone || n.state == Unknown)
 }
 
-// elect coordinates an election after a while, if one is still needed then.
+// elect schedules an election after a delay. The election starts only if it is still needed and a majority is alive.
 func (n *node) elect(after time.Duration) {
 	if n.electionPending {
 		return
 	}
+
 	n.electionPending = true
 	n.after(after, func() {
 		n.electionPending = false
@@ -65,23 +67,25 @@ func (n *node) elect(after time.Duration) {
 	})
 }
 
-// coordinate asks all nodes for promises.
+// coordinate starts an election. It picks a new election number (ballot) and asks all other nodes to take part.
 func (n *node) coordinate() {
 	ballot := max(n.promised, n.done) + 1
 	for _, m := range n.view {
 		ballot = max(ballot, m.Epoch.Ballot+1)
 	}
+
 	n.promised, n.round, n.promises = ballot, ballot, []promise{n.promise()}
 	for _, other := range n.world.nodes {
 		if other != n {
 			n.world.send(n, other, func() { other.answerCoordinator(n, ballot) })
 		}
 	}
+
 	n.electAfterTimeout(ballot)
 	n.count()
 }
 
-// electAfterTimeout starts an election if the one with this ballot has had no result for too long.
+// electAfterTimeout schedules a new election in case the election with the given number produces no result in time.
 func (n *node) electAfterTimeout(ballot int) {
 	n.after(electionPatience+n.world.randomTime(electing), func() {
 		if n.promised == ballot && n.done < ballot {
@@ -94,15 +98,18 @@ func (n *node) electAfterTimeout(ballot int) {
 	})
 }
 
-// answerCoordinator replies to a request for a promise. A refusal has the ballot that was promised before.
+// answerCoordinator handles an invitation to an election. The node accepts only if the election's number (ballot) is
+// higher than any it has accepted before.
 func (n *node) answerCoordinator(by *node, ballot int) {
-	// Two nodes that begin an election at the same moment choose the same ballot, and refuse each other. If each needs
-	// the other for a majority, both would wait for their timeouts. So one of them goes on to the next ballot at once.
+	// Two nodes that start an election at the same moment choose the same ballot and reject each other. If each needs
+	// the other for a majority, both would wait for a timeout. So the node with the lower ID retries at once.
 	isTie := n.round == ballot && n.promised == ballot
 	if isTie && n.id < by.id {
 		n.coordinate()
 		return
 	}
+
+	// A rejection carries our higher ballot, so that the coordinator abandons its election.
 	if ballot <= n.promised {
 		promised := n.promised
 		n.world.send(n, by, func() {
@@ -113,6 +120,7 @@ func (n *node) answerCoordinator(by *node, ballot int) {
 		})
 		return
 	}
+
 	n.promised = ballot
 	p := n.promise()
 	n.electAfterTimeout(ballot)
@@ -124,8 +132,7 @@ func (n *node) answerCoordinator(by *node, ballot int) {
 	})
 }
 
-// count ends the election when the coordinator has promises of a majority. It waits a moment for more of them, because
-// the current leader may be among them.
+// count checks whether a majority has joined this node's election. If so, it picks the leader and announces the result.
 func (n *node) count() {
 	votes := 0
 	for _, p := range n.promises {
@@ -136,18 +143,22 @@ func (n *node) count() {
 	if !n.world.isMajority(votes) {
 		return
 	}
+
+	// Wait briefly for more replies, because the current leader may be among them.
 	ballot := n.round
 	n.after(answersTime, func() {
 		if n.round != ballot || n.promised != ballot {
 			return
 		}
 		n.round = -1
+
 		best := n.promises[0]
 		for _, p := range n.promises[1:] {
 			if p.votes && (!best.votes || p.compare(&best) > 0) {
 				best = p
 			}
 		}
+
 		for _, other := range n.world.nodes {
 			if other != n {
 				n.world.send(n, other, func() { other.electionEnded(ballot, best.node) })
@@ -157,12 +168,13 @@ func (n *node) count() {
 	})
 }
 
-// electionEnded tells a node the result of an election.
+// electionEnded makes the node lead or follow according to an election's result. It ignores outdated results.
 func (n *node) electionEnded(ballot, leader int) {
 	if ballot < n.promised || ballot <= n.done {
 		return
 	}
 	n.promised, n.done = ballot, ballot
+
 	if leader == n.id {
 		n.becomeLeader(ballot)
 		return
@@ -180,6 +192,7 @@ func (n *node) becomeLeader(ballot int) {
 		n.beginEpoch(ballot)
 		return
 	}
+
 	n.leader = n.id
 	n.replicate++
 	n.become(PreMaster)
@@ -191,13 +204,14 @@ func (n *node) becomeLeader(ballot int) {
 	})
 }
 
-// beginEpoch adds the record to the log that begins an epoch.
+// beginEpoch appends the record that starts a new epoch to the leader's log, and replicates it.
 func (n *node) beginEpoch(ballot int) {
 	n.epoch = Epoch{Ballot: ballot, ID: n.world.id()}
 	if len(n.log) > 0 {
 		last := n.log[len(n.log)-1]
 		n.epoch.Number, n.epoch.Position = last.Leader.Number+1, last.End
 	}
+
 	at := n.epoch.Position
 	n.log = append(n.log, &Entry{Leader: n.epoch, Begins: true, Commit: at, End: at + EpochSize})
 	n.world.host.Changed(n.id)
@@ -205,7 +219,7 @@ func (n *node) beginEpoch(ballot int) {
 	n.commit()
 }
 
-// id returns a random id.
+// id returns a version 4 UUID from the seeded random source, so that simulations are reproducible.
 func (w *World) id() (id uuid.UUID) {
 	for i := range id {
 		id[i] = byte(w.random.UintN(256))
@@ -214,15 +228,17 @@ func (w *World) id() (id uuid.UUID) {
 	return id
 }
 
-// stepDown ends the time of a leader, or makes a replica give up its leader.
+// stepDown returns the node to the Unknown state. A leader stops leading, and a replica forgets its leader.
 func (n *node) stepDown() {
 	if n.leads {
 		n.exposed = 0
 	}
-	if n.leads && !n.replaced && !n.world.onlyCommitted { // its server publishes everything that it has
+	// Before 20.6, a deposed EventStoreDB leader makes even its uncommitted entries visible, so we do too.
+	if n.leads && !n.replaced && !n.world.onlyCommitted {
 		n.exposed = len(n.log)
 		n.world.publishedAlone = append(n.world.publishedAlone, n.log[n.committed:]...)
 	}
+
 	n.leads, n.replicas, n.leader, n.leaderGone = false, nil, nobody, false
 	n.resigning, n.replaced = false, false
 	n.replicate++

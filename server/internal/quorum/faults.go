@@ -7,12 +7,13 @@ import (
 	"github.com/google/uuid"
 )
 
-// Start starts a node that is down. It has its old log.
+// Start starts a node that is down. The node keeps the log that it had before.
 func (w *World) Start(id int, instance uuid.UUID) {
 	n := w.nodes[id]
 	if n.up {
 		return
 	}
+
 	w.order++
 	n.up, n.paused, n.held, n.starts = true, false, nil, w.order
 	n.state, n.instance, n.leader, n.leaderGone, n.slave = Unknown, instance, nobody, false, false
@@ -20,21 +21,24 @@ func (w *World) Start(id int, instance uuid.UUID) {
 	n.gossipOffset = w.random.IntN(len(w.nodes))
 	n.promises, n.noMajoritySince, n.leads, n.replicas = nil, time.Time{}, false, nil
 	n.resigning, n.replaced, n.exposed = false, false, 0
+
 	for i := range n.view {
 		n.view[i] = placeholder(i, w.now)
 	}
 	n.view[id] = n.self()
+
 	n.after(0, n.tick)
 	n.electAfterTimeout(n.promised)
 	w.host.Changed(id)
 }
 
-// Kill ends a node at once.
+// Kill stops a node immediately, as in a crash.
 func (w *World) Kill(id int) {
 	n := w.nodes[id]
 	if !n.up {
 		return
 	}
+
 	n.up, n.paused, n.held, n.leads = false, false, nil, false
 	for _, other := range w.nodes {
 		if other != n && w.connected(n, other) {
@@ -43,26 +47,29 @@ func (w *World) Kill(id int) {
 	}
 }
 
-// Pause pauses a node. Nothing is lost, and the other nodes are not told.
+// Pause freezes a node. It keeps its state, and its peers notice only after a timeout.
 func (w *World) Pause(id int) {
 	n := w.nodes[id]
 	if !n.up || n.paused {
 		return
 	}
+
 	w.order++
 	n.paused, n.pauses = true, w.order
 	since := n.pauses
+
 	for _, other := range w.nodes {
 		if other == n {
 			continue
 		}
+
 		patience := replicaPatience
 		if other.leader == id {
 			patience = leaderPatience
 		}
 		other.after(patience, func() {
 			if n.up && n.paused && n.pauses == since {
-				// The other node closes the connection. Messages in it are lost.
+				// The peer times out and closes its connection, so its undelivered messages are lost.
 				n.held = slices.DeleteFunc(n.held, func(h held) bool { return h.from == other })
 				n.held = append(n.held, held{n, func() { n.handleLoss(other) }})
 				other.handleLoss(n)
@@ -71,12 +78,13 @@ func (w *World) Pause(id int) {
 	}
 }
 
-// Resume continues a paused node.
+// Resume unfreezes a paused node, which then handles the messages and timers that were postponed.
 func (w *World) Resume(id int) {
 	n := w.nodes[id]
 	if !n.up || !n.paused {
 		return
 	}
+
 	n.paused = false
 	waiting := n.held
 	n.held = nil
@@ -88,13 +96,14 @@ func (w *World) Resume(id int) {
 	w.host.Changed(id)
 }
 
-// Cut separates nodes from all others until Heal. They still reach each other, but not nodes that were separated
-// before.
+// Cut moves the given nodes into a new network partition until Heal is called. They can reach each other, but no other
+// node, not even one that an earlier call has isolated.
 func (w *World) Cut(ids ...int) {
 	group := 0
 	for _, n := range w.nodes {
 		group = max(group, n.group+1)
 	}
+
 	before := make([]int, len(w.nodes))
 	for i, n := range w.nodes {
 		before[i] = n.group
@@ -102,6 +111,7 @@ func (w *World) Cut(ids ...int) {
 	for _, id := range ids {
 		w.nodes[id].group = group
 	}
+
 	for i, a := range w.nodes {
 		for k, b := range w.nodes {
 			if a != b && before[i] == before[k] && !w.connected(a, b) {
@@ -111,14 +121,15 @@ func (w *World) Cut(ids ...int) {
 	}
 }
 
-// Heal connects all nodes again.
+// Heal removes all network partitions.
 func (w *World) Heal() {
 	for _, n := range w.nodes {
 		n.group = 0
 	}
 }
 
-// noticeLoss makes this node find out after some time that another one is gone, unless it is back by then.
+// noticeLoss makes this node detect the failure of a peer after a random delay. Nothing happens if the peer is
+// reachable again by then and has not restarted.
 func (n *node) noticeLoss(other *node) {
 	began := other.starts
 	n.after(n.world.randomTime(deadSeen), func() {
@@ -129,11 +140,12 @@ func (n *node) noticeLoss(other *node) {
 	})
 }
 
-// handleLoss handles the loss of another node.
+// handleLoss marks a peer as dead. If the peer was this node's leader, it also schedules an election.
 func (n *node) handleLoss(other *node) {
 	if m := &n.view[other.id]; m.Alive {
 		m.Alive, m.Time = false, n.world.now
 	}
+
 	if n.leads {
 		delete(n.replicas, other.id)
 	}
@@ -141,10 +153,11 @@ func (n *node) handleLoss(other *node) {
 		n.leaderGone = true
 		n.elect(n.world.mostlyShortTime(electing))
 	}
+
 	n.checkMajority()
 }
 
-// majority reports whether the node sees a majority of the voting nodes.
+// majority reports whether this node believes that a majority of the voting nodes is alive.
 func (n *node) majority() bool {
 	alive := 0
 	for i, m := range n.view {
@@ -157,7 +170,8 @@ func (n *node) majority() bool {
 
 func (w *World) isMajority(of int) bool { return 2*of > w.size }
 
-// checkMajority makes the node give up its role if it sees no majority for too long.
+// checkMajority starts a grace period when the node loses contact with the majority. If contact is not restored in
+// time, a leader steps down, and a replica whose leader is down leaves its replica state.
 func (n *node) checkMajority() {
 	if n.majority() {
 		n.noMajoritySince = time.Time{}
@@ -166,6 +180,7 @@ func (n *node) checkMajority() {
 	if !n.noMajoritySince.IsZero() {
 		return
 	}
+
 	since := n.world.now
 	n.noMajoritySince = since
 	n.after(quorumGrace, func() {

@@ -1,12 +1,13 @@
 package quorum
 
-// tick is a round of gossip. The node exchanges its view with one other node, each in turn.
+// tick runs one gossip round and schedules the next. The node exchanges views with one peer, chosen round-robin.
 func (n *node) tick() {
 	interval := gossipInterval
 	if n.rounds++; n.rounds < gossipFirstTimes {
 		interval = gossipAtFirst
 	}
 	n.after(interval, n.tick)
+
 	if others := len(n.view) - 1; others > 0 {
 		to := (n.rounds + n.gossipOffset) % others
 		if to >= n.id {
@@ -14,25 +15,28 @@ func (n *node) tick() {
 		}
 		n.sendGossip(n.world.nodes[to], true)
 	}
+
 	if n.leads {
 		n.sendToReplicas()
 	}
 	n.considerElection()
 }
 
-// sendGossip sends the view of this node to another one. With answer, the other one sends its own view back.
+// sendGossip sends this node's view of the cluster to a peer. If answer is true, the peer sends its own view back.
 func (n *node) sendGossip(to *node, answer bool) {
 	n.view[n.id] = n.self()
 	said := append([]Member(nil), n.view...)
 	if n.rounds <= 1 {
 		said[n.id].State = Initializing
 	}
+
 	if !to.up || !n.world.connected(n, to) {
-		if m := &n.view[to.id]; m.Alive && !m.Known { // the other node never existed
+		if m := &n.view[to.id]; m.Alive && !m.Known { // an unreachable peer that we know nothing about counts as dead
 			m.Alive, m.Time = false, n.world.now
 		}
 		return
 	}
+
 	n.world.send(n, to, func() {
 		to.receiveGossip(n.id, said)
 		if answer {
@@ -41,8 +45,8 @@ func (n *node) sendGossip(to *node, answer bool) {
 	})
 }
 
-// receiveGossip merges the view of another node. Newer information wins. What a node says about itself is always the
-// newest.
+// receiveGossip merges a peer's view of the cluster into this node's view. For each member, the newer information wins.
+// The peer's information about itself always wins.
 func (n *node) receiveGossip(from int, said []Member) {
 	for i, m := range said {
 		own := &n.view[i]
@@ -52,6 +56,7 @@ func (n *node) receiveGossip(from int, said []Member) {
 			*own = m
 		}
 	}
+
 	if n.leads {
 		n.inviteReplica(said[from])
 		for _, m := range said {
@@ -61,12 +66,13 @@ func (n *node) receiveGossip(from int, said []Member) {
 			}
 		}
 	}
+
 	n.checkMajority()
 	n.considerElection()
 }
 
-// inviteReplica makes a replica subscribe to this leader again if it has not noticed that it was dropped, or that the
-// leader has changed.
+// inviteReplica asks a replica to subscribe to this leader, unless it is subscribed already. This recovers a replica
+// that has missed an election or has not noticed that the leader dropped it.
 func (n *node) inviteReplica(m Member) {
 	switch m.State {
 	case PreReplica, CatchingUp, Clone, Slave, ReadOnlyReplica:
@@ -76,10 +82,11 @@ func (n *node) inviteReplica(m Member) {
 	if _, ok := n.replicas[m.Node]; ok {
 		return
 	}
+
 	to, ballot := n.world.nodes[m.Node], n.epoch.Ballot
 	n.world.send(n, to, func() {
 		switch {
-		case to.state == Unknown: // it will start an election itself
+		case to.state == Unknown: // the node will start an election itself
 		case to.leader != n.id:
 			to.electionEnded(ballot, n.id)
 		case to.state != PreReplica:
@@ -89,7 +96,7 @@ func (n *node) inviteReplica(m Member) {
 	})
 }
 
-// seesLeader reports whether the node has heard of a leader that is alive.
+// seesLeader reports whether, according to gossip, another node is alive and is the leader.
 func (n *node) seesLeader() bool {
 	for _, m := range n.view {
 		if m.Alive && m.State == Master && m.Node != n.id {
@@ -99,7 +106,7 @@ func (n *node) seesLeader() bool {
 	return false
 }
 
-// considerElection starts an election if the node knows no living leader.
+// considerElection schedules an election if the node has no live leader but can see a majority.
 func (n *node) considerElection() {
 	switch {
 	case n.electionPending || n.leads || !n.majority() || !n.votes && !n.seesLeader():

@@ -6,7 +6,7 @@ import (
 	"github.com/google/uuid"
 )
 
-// State is the role of a node. The names are those of versions with masters and slaves.
+// State is the role of a node. The names come from the EventStoreDB versions that speak of masters and slaves.
 type State string
 
 // The states, with their names in the gossip document.
@@ -25,7 +25,7 @@ const (
 
 const nobody = -1
 
-// node is a node of the cluster.
+// node holds the election and replication state of one simulated cluster member.
 type node struct {
 	world    *World
 	id       int
@@ -33,51 +33,51 @@ type node struct {
 	readOnly bool
 	priority int
 
-	// These are on disk, and survive Kill.
+	// These fields simulate the node's disk, so they survive a crash.
 	log       []*Entry
-	committed int // how many entries are known to be committed
-	promised  int // the highest ballot that it has promised
-	done      int // the highest ballot whose result it knows
+	committed int // is the number of log entries known to be committed
+	promised  int // is the highest election number (ballot) that the node has agreed to take part in
+	done      int // is the highest election number (ballot) whose winner the node knows
 
 	up, paused bool
-	group      int // nodes of the same group reach each other
+	group      int // identifies the network partition; only nodes with equal values can communicate
 	held       []held
-	starts     uint64 // changes with each start
-	pauses     uint64 // changes with each pause
+	starts     uint64 // changes on each start, which invalidates older timers and messages
+	pauses     uint64 // changes on each pause, which invalidates the timeouts of earlier pauses
 
 	state        State
 	instance     uuid.UUID
-	leader       int  // the last one that it knew
-	leaderGone   bool // the leader is gone, as far as the node knows
-	applied      int  // how many entries its server has in its store
+	leader       int  // is the ID of the last known leader
+	leaderGone   bool // is true if the node believes that its leader is down or unreachable
+	applied      int  // is the number of log entries that the node's server has stored
 	view         []Member
-	rounds       int // of gossip
-	gossipOffset int // selects the node to begin gossip with
+	rounds       int // counts the gossip rounds since the node started
+	gossipOffset int // randomizes which peer the node gossips with first
 
-	electionPending bool // an election is about to begin
-	round           int  // the ballot that it coordinates
+	electionPending bool // is true while a timer to start an election is running
+	round           int  // is the number of the election that this node coordinates, or -1
 	promises        []promise
-	noMajoritySince time.Time // when it lost its majority
-	epoch           Epoch     // the epoch in which it leads
+	noMajoritySince time.Time // is when the node lost contact with the majority, or zero
+	epoch           Epoch     // is the latest epoch in which this node was the leader
 	leads           bool
-	resigning       bool        // it leads, but takes no more writes
-	replaced        bool        // it was asked to make way, so it publishes only committed entries when it steps down
-	exposed         int         // how many entries its server publishes, committed or not, since it has stepped down
-	replicas        map[int]int // how many entries each replica has, by node
-	replicate       uint64      // changes with each leader that it subscribes to
-	slave           bool        // it was a slave before
+	resigning       bool        // is true while the leader rejects new writes before it steps down
+	replaced        bool        // marks a planned handover, in which the leader publishes only committed entries
+	exposed         int         // is the number of entries, committed or not, visible after the leader stepped down
+	replicas        map[int]int // maps each subscribed replica's ID to the length of its log
+	replicate       uint64      // changes when the node gains or loses a leader, which invalidates older timers
+	slave           bool        // is true if the node has reached the Slave state since it started
 }
 
 // Member is what a node knows about a node of the cluster, including itself.
 type Member struct {
 	Node     int
-	Known    bool // false if nothing was heard from the node yet
+	Known    bool // is false until there is any gossip about the node
 	Instance uuid.UUID
-	Time     time.Time // when this was known
+	Time     time.Time // is when this information was recorded
 	State    State
 	Alive    bool
-	Commit   int64 // positions
-	Writer   int64
+	Commit   int64 // is the position of the node's last commit
+	Writer   int64 // is the position of the end of the node's log
 	Epoch    Epoch
 	Priority int
 	ReadOnly bool
@@ -87,12 +87,13 @@ func placeholder(id int, now time.Time) Member {
 	return Member{Node: id, Time: now, State: Manager, Alive: true, Commit: -1, Writer: -1, Epoch: NoEpoch}
 }
 
-// self returns what the node says about itself.
+// self returns the node's current description of itself for gossip.
 func (n *node) self() Member {
 	m := Member{
 		Node: n.id, Known: true, Instance: n.instance, Time: n.world.now, State: n.state, Alive: true, Commit: -1,
 		Epoch: NoEpoch, Priority: n.priority, ReadOnly: n.readOnly,
 	}
+
 	if len(n.log) > 0 {
 		last := n.log[len(n.log)-1]
 		m.Writer, m.Epoch = last.End, last.Leader
@@ -103,7 +104,7 @@ func (n *node) self() Member {
 	return m
 }
 
-// become changes the state of the node.
+// become moves the node to state s and notifies its server. It does nothing if the node is already in that state.
 func (n *node) become(s State) {
 	if n.state != s {
 		n.state = s
@@ -115,12 +116,12 @@ func (n *node) become(s State) {
 // Status is what the server of a node needs to know.
 type Status struct {
 	State     State
-	Leads     bool // it takes writes; a leader does so until it learns that there is another one
-	Resigning bool // it leads, but refuses new writes
+	Leads     bool // the node accepts writes; a deposed leader does so until it learns of its successor
+	Resigning bool // the node is still the leader, but rejects new writes
 	Exposed   int  // how many entries a leader that has stepped down publishes, committed or not
 	Epoch     Epoch
 	Term      uint64   // changes with each leader, but not with each epoch
-	Leader    int      // the leader that it names, negative if there is none
+	Leader    int      // the ID of the leader that the node reports, or negative if there is none
 	Committed int      // how many entries are committed
 	Log       []*Entry // all entries; valid until the next call of a method of World
 }
@@ -132,13 +133,14 @@ func (w *World) Status(id int) Status {
 	if n.state == Unknown {
 		leader = nobody
 	}
+
 	return Status{
 		State: n.state, Leads: n.state == Master, Resigning: n.resigning, Exposed: n.exposed, Epoch: n.epoch, Term: n.replicate,
 		Leader: leader, Committed: n.committed, Log: n.log,
 	}
 }
 
-// Settled reports whether the node stays in its state if nothing happens.
+// Settled reports whether a node has reached a stable state, which it leaves only if the cluster changes.
 func (w *World) Settled(id int) bool {
 	switch n := w.nodes[id]; n.state {
 	case Master, Slave, ReadOnlyReplica:
@@ -150,17 +152,17 @@ func (w *World) Settled(id int) bool {
 	}
 }
 
-// Applied says how many entries of its log the server of a node has in its store.
+// Applied records how many log entries a node's server has stored.
 func (w *World) Applied(id, entries int) { w.nodes[id].applied = entries }
 
-// View returns the gossip of a running node.
+// View returns a running node's view of all cluster members, which it reports as gossip.
 func (w *World) View(id int) []Member {
 	n := w.nodes[id]
 	n.view[id] = n.self()
 	return append([]Member(nil), n.view...)
 }
 
-// Up reports whether a node runs. A paused node does.
+// Up reports whether a node is running. A paused node counts as running.
 func (w *World) Up(id int) bool { return w.nodes[id].up }
 
 // Paused reports whether a node is paused.
@@ -169,5 +171,5 @@ func (w *World) Paused(id int) bool { return w.nodes[id].paused }
 // Nodes returns the number of nodes.
 func (w *World) Nodes() int { return len(w.nodes) }
 
-// Prefer sets the priority of a node. It decides elections between nodes with equal logs.
+// Prefer sets the priority of a node, which breaks ties in elections between nodes with equal logs.
 func (w *World) Prefer(id, priority int) { w.nodes[id].priority = priority }

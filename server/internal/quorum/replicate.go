@@ -7,7 +7,8 @@ import (
 	"github.com/goeventstore/eventstore/server/internal/store"
 )
 
-// Propose appends what the server of the leader has stored to the log. The server has to have all earlier entries.
+// Propose appends an entry that the leader's server has stored to the leader's log, and starts replicating it. The
+// server must already have stored all earlier entries.
 func (w *World) Propose(id int, e *Entry) {
 	n := w.nodes[id]
 	e.Leader = n.epoch
@@ -17,23 +18,25 @@ func (w *World) Propose(id int, e *Entry) {
 	n.commit()
 }
 
-// followLeader makes the node a replica of a leader. It keeps its log.
+// followLeader makes the node a replica of the given leader. The node keeps its existing log.
 func (n *node) followLeader(leader int) {
 	if n.leader == leader && !n.leaderGone && (n.state == Slave || n.state == Clone || n.state == ReadOnlyReplica) {
 		return // only the epoch has changed
 	}
+
 	n.leader, n.leaderGone = leader, false
 	n.replicate++
 	n.become(PreReplica)
 	n.subscribe(n.replicate, n.world.randomTime(subscribing))
 }
 
-// subscribe asks the leader for its log until the log arrives.
+// subscribe asks the leader, after a delay, to start sending its log. It retries until the leader responds or changes.
 func (n *node) subscribe(as uint64, after time.Duration) {
 	n.after(after, func() {
 		if n.replicate != as || n.state != PreReplica {
 			return
 		}
+
 		leader := n.world.nodes[n.leader]
 		own := slices.Clip(n.log)
 		n.world.send(n, leader, func() { leader.addReplica(n.id, own) })
@@ -41,7 +44,8 @@ func (n *node) subscribe(as uint64, after time.Duration) {
 	})
 }
 
-// addReplica adds a replica to this leader.
+// addReplica handles a replica's subscription on the leader. Replication resumes after the entries that both logs
+// share.
 func (n *node) addReplica(by int, log []*Entry) {
 	if !n.leads {
 		return
@@ -51,7 +55,8 @@ func (n *node) addReplica(by int, log []*Entry) {
 	n.commit()
 }
 
-// common returns how many entries two logs have in common. Equal entries always have equal entries before them.
+// common returns the length of the common prefix of two logs. It can search backward, because logs that share an entry
+// also share all earlier entries.
 func common(a, b []*Entry) int {
 	n := min(len(a), len(b))
 	for n > 0 && a[n-1] != b[n-1] {
@@ -60,7 +65,7 @@ func common(a, b []*Entry) int {
 	return n
 }
 
-// sendToReplicas sends all replicas the entries that they do not have, or a message without entries.
+// sendToReplicas sends the leader's log and commit count to every subscribed replica, even if nothing is new.
 func (n *node) sendToReplicas() {
 	for _, other := range n.world.nodes {
 		if _, ok := n.replicas[other.id]; ok {
@@ -69,24 +74,25 @@ func (n *node) sendToReplicas() {
 	}
 }
 
-// sendTo sends a replica the entries that it does not have.
+// sendTo sends the leader's log and commit count to one replica, which appends the entries that it lacks.
 func (n *node) sendTo(id int) {
 	to, ballot := n.world.nodes[id], n.epoch.Ballot
 	log, committed := slices.Clip(n.log), n.committed
 	n.world.send(n, to, func() { to.appendEntries(n, ballot, log, committed) })
 }
 
-// appendEntries adds entries to the log of a replica. It takes nothing from a leader of an older epoch than the one
-// that it has promised. That leader would count the replica for its majority, and the next leader may not have the
-// entry.
+// appendEntries updates a replica's log to match the leader's log, and acknowledges the new length.
 func (n *node) appendEntries(leader *node, ballot int, log []*Entry, committed int) {
+	// Ignore the leader once we have joined a newer election. Otherwise, it could use our acknowledgment to commit an
+	// entry that the next leader does not have.
 	if ballot < n.promised || n.leader != leader.id {
 		return
 	}
 	n.promised, n.done = max(n.promised, ballot), max(n.done, ballot)
+
 	same := common(n.log, log)
 	if same < len(n.log) {
-		if same < n.applied { // the server has entries that the log does not have any more
+		if same < n.applied { // the server has stored entries that must be discarded, so it has to restart
 			n.log = n.log[:same:same]
 			n.world.Kill(n.id)
 			n.world.host.Restart(n.id)
@@ -95,17 +101,19 @@ func (n *node) appendEntries(leader *node, ballot int, log []*Entry, committed i
 		n.log = n.log[:same:same]
 	}
 	n.log = append(n.log, log[same:]...)
+
 	if committed > n.committed {
 		n.committed = committed
 		n.world.host.Changed(n.id)
 	}
+
 	has := len(n.log)
 	n.world.send(n, leader, func() { leader.handleAck(n.id, ballot, has) })
 	n.caughtUp()
 }
 
-// handleAck records how many entries a replica has. Answers of an earlier epoch do not count, because the replica may
-// have removed entries since.
+// handleAck records how many entries a replica has, and commits what it can. It ignores acknowledgments from an earlier
+// epoch, because the replica may have truncated its log since.
 func (n *node) handleAck(by, ballot, entries int) {
 	if _, ok := n.replicas[by]; !ok || !n.leads || n.epoch.Ballot != ballot {
 		return
@@ -114,8 +122,7 @@ func (n *node) handleAck(by, ballot, entries int) {
 	n.commit()
 }
 
-// commit commits the entries that a majority has, once there is one of this epoch among them. Without this rule, a node
-// with a later epoch could become the leader and not have the older entries.
+// commit marks the entries that a majority of the voting nodes has stored as committed.
 func (n *node) commit() {
 	has := []int{len(n.log)}
 	for id, entries := range n.replicas {
@@ -123,28 +130,35 @@ func (n *node) commit() {
 			has = append(has, entries)
 		}
 	}
+
 	slices.Sort(has)
 	slices.Reverse(has)
 	need := n.world.size/2 + 1
 	if len(has) < need {
 		return
 	}
+
+	// Commit only up to an entry of the current epoch. An older entry is not safe even on a majority, because a node
+	// that lacks it but has an entry from a later epoch could still be elected.
 	c := has[need-1]
 	if c <= n.committed || n.log[c-1].Leader != n.epoch {
 		return
 	}
+
 	n.committed = c
 	n.become(Master)
 	n.world.host.Changed(n.id)
 	n.sendToReplicas()
 }
 
-// caughtUp gives a replica its final state when it has the log.
+// caughtUp is called when a replica has received the leader's log. After short delays, it moves a newly subscribed
+// replica through CatchingUp to its final state.
 func (n *node) caughtUp() {
 	if n.state != PreReplica {
 		return
 	}
 	n.become(CatchingUp)
+
 	as := n.replicate
 	still := func(s State, do func()) func() {
 		return func() {
@@ -157,6 +171,7 @@ func (n *node) caughtUp() {
 		n.slave = true
 		n.become(Slave)
 	}
+
 	n.after(n.world.randomTime(catchingUp), still(CatchingUp, func() {
 		switch {
 		case n.readOnly:
@@ -172,8 +187,8 @@ func (n *node) caughtUp() {
 	}))
 }
 
-// RolledBack returns the events that a leader without a majority has published, and that are
-// not in the log of the current or last leader. An event that was written again later is included, with its old number.
+// RolledBack returns the events that a leader published without a majority and that are not in the committed log of the
+// current or last leader. An event that was later written again is still included, with its old number.
 func (w *World) RolledBack() []store.Record {
 	kept := make(map[*Entry]bool)
 	var newest *node
@@ -185,6 +200,7 @@ func (w *World) RolledBack() []store.Record {
 	for _, e := range newest.log[:newest.committed] {
 		kept[e] = true
 	}
+
 	var gone []store.Record
 	for _, e := range w.publishedAlone {
 		if kept[e] {

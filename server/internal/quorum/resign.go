@@ -3,13 +3,13 @@ package quorum
 import "time"
 
 const (
-	resignCheck = 5 * time.Millisecond // how often a leader that resigns checks whether its log is committed
-	// resignPatience is how long it waits for that. Its writes have timed out by then.
+	resignCheck = 5 * time.Millisecond // how often a resigning leader checks whether its log is committed
+	// resignPatience is how long a resigning leader waits for its log to be committed. Its writes time out before then.
 	resignPatience = 3 * time.Second
 )
 
-// Resign makes a leader take no more writes, and step down when its log is committed. It may win the next election
-// unless another node has a higher priority. Other nodes ignore the request.
+// Resign makes a leader stop accepting writes and step down once its log is committed. It may win the next election
+// unless another node has a higher priority. Resign does nothing if the node is not the leader.
 func (w *World) Resign(id int) {
 	n := w.nodes[id]
 	if !n.up || n.state != Master || n.resigning {
@@ -19,7 +19,8 @@ func (w *World) Resign(id int) {
 	n.finishResignation(n.replicate, w.now.Add(resignPatience))
 }
 
-// finishResignation waits until the log is committed or the deadline has passed, and then starts an election.
+// finishResignation makes a resigning leader step down once its log is committed or the deadline has passed. The node
+// then starts an election if it can see a majority.
 func (n *node) finishResignation(term uint64, deadline time.Time) {
 	n.after(resignCheck, func() {
 		switch {
@@ -34,19 +35,21 @@ func (n *node) finishResignation(term uint64, deadline time.Time) {
 	})
 }
 
-// Promote takes the next step that makes a running, voting node the leader, and reports whether it leads and all nodes
-// in touch with it know that. The caller repeats it until then, and ends with EndPromotion.
+// Promote takes one step toward making a running, voting node the leader. It reports whether the node leads and all
+// nodes that it can reach know so. The caller repeats the call until then, and finally calls EndPromotion.
 //
-// The node wins elections against nodes with the same log. Once it has the log, the leader resigns. Without a leader in
-// touch with it, the node starts an election. If another node has a newer log and wins, that one resigns next.
+// The promoted node wins elections against nodes with the same log. Once it has caught up, the current leader resigns.
+// If it can reach no leader, it starts an election. If a node with a newer log wins, that node resigns next.
 func (w *World) Promote(id int) (done bool) {
 	n := w.nodes[id]
 	w.promoted = n
+
 	var leader *node
 	for _, other := range w.nodes {
 		if other != n && other.up && other.leads {
 			other.replaced = true
 		}
+
 		switch {
 		case !w.InTouch(id, other.id):
 			n.giveUpOn(other)
@@ -56,6 +59,7 @@ func (w *World) Promote(id int) (done bool) {
 			leader = other
 		}
 	}
+
 	switch {
 	case n.promised > n.done: // an election is in progress
 	case w.Leads(id):
@@ -71,7 +75,7 @@ func (w *World) Promote(id int) (done bool) {
 // EndPromotion ends the advantage that Promote gives a node in elections.
 func (w *World) EndPromotion() { w.promoted = nil }
 
-// giveUpOn makes the nodes in touch with n take a leader for dead at once, without waiting for their timeouts.
+// giveUpOn makes all nodes that n can reach treat an unreachable leader as dead, without waiting for their timeouts.
 func (n *node) giveUpOn(leader *node) {
 	for _, other := range n.world.nodes {
 		if m := other.view[leader.id]; n.world.InTouch(n.id, other.id) && m.Alive && m.State == Master {
@@ -80,8 +84,8 @@ func (n *node) giveUpOn(leader *node) {
 	}
 }
 
-// announce reports whether the nodes in touch with this leader follow it and know each other's states. It gossips with
-// them until they do.
+// announce reports whether all nodes that this leader can reach follow it and know each other's states. If not, it
+// sends them gossip to speed that up, and the caller must check again later.
 func (n *node) announce() (known bool) {
 	w := n.world
 	known = true
@@ -94,6 +98,7 @@ func (n *node) announce() (known bool) {
 			known = known && (!w.InTouch(n.id, i) || m.Alive && m.State == w.nodes[i].state)
 		}
 	}
+
 	for _, other := range w.nodes {
 		if !known && other != n && w.InTouch(n.id, other.id) {
 			n.sendGossip(other, true)
@@ -103,7 +108,8 @@ func (n *node) announce() (known bool) {
 	return known
 }
 
-// joinAtOnce makes a node that knows no leader start the election with which it joins, unless one is in progress.
+// joinAtOnce makes a node without a leader join the cluster right away by starting an election. It does nothing if a
+// reachable node is already in an election.
 func (n *node) joinAtOnce() {
 	for _, other := range n.world.nodes {
 		if n.world.InTouch(n.id, other.id) && other.promised > other.done {
@@ -115,7 +121,7 @@ func (n *node) joinAtOnce() {
 	}
 }
 
-// InTouch reports whether node b runs, is not paused, and is not separated from node a.
+// InTouch reports whether node a can reach node b: b is running, is not paused, and is in the same network partition.
 func (w *World) InTouch(a, b int) bool {
 	return w.nodes[b].up && !w.nodes[b].paused && w.Connected(a, b)
 }
@@ -126,8 +132,8 @@ func (w *World) Connected(a, b int) bool { return w.connected(w.nodes[a], w.node
 // Votes reports whether a node counts for majorities and can lead.
 func (w *World) Votes(id int) bool { return w.nodes[id].votes }
 
-// Leads reports whether a node leads and stays the leader if nothing happens: it does not resign, and no node in touch
-// with it takes part in a later election.
+// Leads reports whether a node is the leader and is not about to be replaced. It returns false if the node is
+// resigning, or if a node that it can reach has joined a later election.
 func (w *World) Leads(id int) bool {
 	n := w.nodes[id]
 	for _, other := range w.nodes {

@@ -12,37 +12,37 @@ import (
 
 // Host runs the servers of the nodes. World calls its methods, which must not block and must not call World.
 type Host interface {
-	// Changed says that the server of a node should read its Status.
+	// Changed signals that a node's Status has changed, so its server should read it again.
 	Changed(node int)
-	// Restart says that a node is down and has to be started again, because its server has entries that were removed
-	// from the log.
+	// Restart signals that a node is down and must be restarted, because its server has stored entries that were
+	// removed from the log.
 	Restart(node int)
 }
 
-// World is the simulation of a cluster. Its methods must not be called at the same time. After each call that changes
-// something, Next returns when to call Advance.
+// World simulates a cluster. It is not safe for concurrent use. After any call that changes its state, Next returns the
+// time at which to call Advance.
 type World struct {
 	host           Host
 	now            time.Time
 	random         *rand.Rand
-	size           int // the number of voting nodes
+	size           int // is the number of voting nodes
 	nodes          []*node
-	onlyCommitted  bool // see PublishOnlyCommitted
-	keepOldLeader  bool // see KeepOldLeader
+	onlyCommitted  bool // stops deposed leaders from publishing uncommitted entries
+	keepOldLeader  bool // makes followers without a majority keep waiting for their lost leader
 	events         eventHeap
 	order          uint64
-	publishedAlone []*Entry // entries that were published without a majority
-	promoted       *node    // wins elections against nodes with the same log; see Promote
+	publishedAlone []*Entry // lists the entries that deposed leaders published uncommitted
+	promoted       *node    // is the node that wins elections against nodes with the same log, or nil
 	// latency returns how long a message between two nodes takes. It is linkDelay unless a test changes it.
 	latency func(from, to int) time.Duration
 }
 
-// Entry is what the leader's writer stored at once, or the beginning of an epoch. It never changes.
+// Entry is an immutable element of the replicated log. It holds one commit of the leader's server or starts an epoch.
 type Entry struct {
-	Leader  Epoch // the epoch in which it was written
-	Begins  bool  // it begins this epoch
-	Commit  int64 // the position of its last commit
-	End     int64 // the position after it
+	Leader  Epoch // the epoch in which the entry was written
+	Begins  bool  // true if the entry marks the start of that epoch
+	Commit  int64 // the position of the entry's last commit
+	End     int64 // the position after the entry
 	Records []store.Record
 }
 
@@ -56,8 +56,8 @@ func (e *Entry) Stored() []store.Record {
 
 // Epoch is the time between two elections.
 type Epoch struct {
-	Ballot   int // of its election; no two elections have the same
-	Number   int // how many epochs the log had before
+	Ballot   int // the unique number of the election that started the epoch
+	Number   int // the number of earlier epochs in the log
 	Position int64
 	ID       uuid.UUID
 }
@@ -68,39 +68,39 @@ var NoEpoch = Epoch{Ballot: -1, Number: -1, Position: -1}
 // EpochSize is the size of the record that begins an epoch.
 const EpochSize = 168
 
-// The times of a real cluster, from recordings.
+// These timings come from recordings of a real cluster.
 const (
 	linkDelay = time.Millisecond
-	// The connections of a paused node stay open. Other nodes wait this long before they take it for dead. A leader
-	// waits less for a replica.
+	// A paused node keeps its connections open, so its peers declare it dead only after a timeout. The timeout is
+	// longer if the paused node is their leader.
 	replicaPatience = 1200 * time.Millisecond
 	leaderPatience  = 10 * time.Second
 
 	gossipInterval   = time.Second
-	gossipAtFirst    = 100 * time.Millisecond // the interval of the first rounds
+	gossipAtFirst    = 100 * time.Millisecond // the shorter gossip interval right after a node starts
 	gossipFirstTimes = 20
 
-	answersTime      = 5 * time.Millisecond // how long a coordinator waits for more promises than those of a majority
+	answersTime      = 5 * time.Millisecond // how long an election waits for more replies after a majority
 	electionPatience = time.Second
 	subscribeAgain   = 100 * time.Millisecond
 	quorumGrace      = 2800 * time.Millisecond
 )
 
-// span is a range for a random time.
+// span is the range from which a random delay is drawn.
 type span struct{ least, most time.Duration }
 
-// Random times.
+// These are the ranges of the simulation's random delays.
 var (
-	deadSeen     = span{21 * time.Millisecond, 268 * time.Millisecond} // until other nodes notice that a node is gone
+	deadSeen     = span{21 * time.Millisecond, 268 * time.Millisecond} // time to notice that a peer is down
 	electing     = span{20 * time.Millisecond, 1200 * time.Millisecond}
-	joining      = span{300 * time.Millisecond, 900 * time.Millisecond} // for a new node that sees no leader, until it starts an election
-	rejoining    = span{2 * time.Second, 3 * time.Second}               // the same for one that sees a leader
+	joining      = span{300 * time.Millisecond, 900 * time.Millisecond} // election delay if no leader is visible
+	rejoining    = span{2 * time.Second, 3 * time.Second}               // election delay if a leader is visible
 	beingElected = span{10 * time.Millisecond, 100 * time.Millisecond}
 	subscribing  = span{10 * time.Millisecond, 60 * time.Millisecond}
 	catchingUp   = span{10 * time.Millisecond, 40 * time.Millisecond}
 )
 
-// New returns a cluster whose nodes are all down. The seed decides all random times and ids.
+// New returns a cluster whose nodes are all down. The seed determines all random delays and IDs.
 func New(size int, seed uint64, now time.Time, host Host) *World {
 	w := &World{host: host, now: now, random: rand.New(rand.NewPCG(seed, seed)), size: size}
 	w.latency = func(int, int) time.Duration { return linkDelay }
@@ -110,21 +110,24 @@ func New(size int, seed uint64, now time.Time, host Host) *World {
 	return w
 }
 
-// PublishOnlyCommitted makes leaders keep their uncommitted entries to themselves when they step down, as real servers do
-// from 20.6 on. By default they publish them, see Status.Exposed.
+// PublishOnlyCommitted stops leaders from publishing their uncommitted entries when they step down, as in EventStoreDB
+// 20.6 and later. By default they publish them; see Status.Exposed.
 func (w *World) PublishOnlyCommitted() { w.onlyCommitted = true }
 
-// KeepOldLeader makes a follower or clone that has lost its leader and the majority wait for that leader as a PreReplica,
-// as real servers do. By default it becomes Unknown. A read-only replica forgets its leader on real servers too.
+// KeepOldLeader makes a follower or clone that has lost its leader and the majority wait for that leader as a
+// PreReplica, as in EventStoreDB. By default it becomes Unknown. A read-only replica forgets its leader either way, as
+// it does in EventStoreDB.
 func (w *World) KeepOldLeader() { w.keepOldLeader = true }
 
-// Add adds a node, which is down, and returns its number. It does not vote: it is a clone or a read-only replica.
+// Add adds a node, which is down, and returns its ID. A node added after New is a non-voting clone or read-only
+// replica.
 func (w *World) Add(readOnly bool) int {
 	n := &node{
 		world: w, id: len(w.nodes), votes: len(w.nodes) < w.size, readOnly: readOnly,
 		promised: -1, done: -1, round: -1, leader: nobody, group: 0,
 	}
 	w.nodes = append(w.nodes, n)
+
 	for _, other := range w.nodes {
 		for len(other.view) < len(w.nodes) {
 			other.view = append(other.view, placeholder(len(other.view), w.now))
@@ -133,7 +136,7 @@ func (w *World) Add(readOnly bool) int {
 	return n.id
 }
 
-// event is something that happens at a certain time.
+// event is a callback that is scheduled for a point in simulated time.
 type event struct {
 	at    time.Time
 	order uint64
@@ -167,7 +170,7 @@ func (w *World) Next() (time.Time, bool) {
 	return w.events[0].at, true
 }
 
-// Advance sets the time and runs all events up to it.
+// Advance moves the simulated clock forward to now and runs all events that are due by then.
 func (w *World) Advance(now time.Time) {
 	for len(w.events) > 0 && !w.events[0].at.After(now) {
 		e := heap.Pop(&w.events).(event)
@@ -176,6 +179,7 @@ func (w *World) Advance(now time.Time) {
 		}
 		e.do()
 	}
+
 	if now.After(w.now) {
 		w.now = now
 	}
@@ -186,32 +190,34 @@ func (w *World) at(after time.Duration, do func()) {
 	heap.Push(&w.events, event{w.now.Add(after), w.order, do})
 }
 
-// randomTime returns a random time of a range.
+// randomTime returns a uniformly distributed duration from the range s.
 func (w *World) randomTime(s span) time.Duration {
 	return s.least + time.Duration(w.random.Int64N(int64(s.most-s.least)+1))
 }
 
-// mostlyShortTime returns a random time of a range. Half of the results are in the lowest eighth.
+// mostlyShortTime returns a random duration from the range s, skewed so that half the results are in its lowest eighth.
 func (w *World) mostlyShortTime(s span) time.Duration {
 	f := w.random.Float64()
 	return s.least + time.Duration(f*f*f*float64(s.most-s.least))
 }
 
-// connected reports whether two nodes reach each other.
+// connected reports whether two nodes are in the same network partition.
 func (w *World) connected(a, b *node) bool { return a.group == b.group }
 
-// send sends a message from one node to another.
+// send simulates a message between two nodes by calling do after the network latency. The message is lost if the nodes
+// are partitioned, or if the receiver is down or has restarted. A paused receiver gets it after resuming.
 func (w *World) send(from, to *node, do func()) {
 	if !w.connected(from, to) {
 		return
 	}
+
 	began := to.starts
 	w.at(w.latency(from.id, to.id), func() {
 		if !w.connected(from, to) || !to.up || to.starts != began {
 			return
 		}
 		if to.paused {
-			if !from.view[to.id].Alive { // it has closed the connection
+			if !from.view[to.id].Alive { // the sender considers the receiver dead and has closed the connection
 				return
 			}
 			to.held = append(to.held, held{from, do})
@@ -221,14 +227,15 @@ func (w *World) send(from, to *node, do func()) {
 	})
 }
 
-// Send calls do when a message from one node to another would arrive, if it does. do must not call World.
+// Send simulates a message between two nodes, and calls do if and when it arrives. do must not call World.
 func (w *World) Send(from, to int, do func()) {
 	if n := w.nodes[from]; n.up && !n.paused {
 		w.send(n, w.nodes[to], do)
 	}
 }
 
-// after calls do after some time, unless the node was started again meanwhile. A paused node does it when it continues.
+// after calls do after a delay, unless the node has stopped or restarted by then. If the node is paused, the call is
+// postponed until it resumes.
 func (n *node) after(after time.Duration, do func()) {
 	began := n.starts
 	n.world.at(after, func() {
@@ -242,7 +249,7 @@ func (n *node) after(after time.Duration, do func()) {
 	})
 }
 
-// held is a message that waits for a paused node.
+// held is a message or timer callback that is postponed until a paused node resumes.
 type held struct {
 	from *node
 	do   func()

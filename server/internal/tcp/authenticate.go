@@ -15,7 +15,7 @@ import (
 	"github.com/goeventstore/eventstore/server/internal/users"
 )
 
-// Messages of NotAuthenticated.
+// These strings are sent as the body of a NotAuthenticated reply.
 const (
 	textNotAuthenticated = "Not Authenticated"
 	textUnauthorized     = "Unauthorized"
@@ -24,34 +24,33 @@ const (
 	textNoCredentials    = "No user credentials provided." //nolint:gosec // a message about credentials, and no credential
 )
 
-// identity has the users that a session acts for.
+// identity holds the authentication state of a connection.
 type identity struct {
-	// The credentials for packages without any, set by Authenticate. If they were wrong, dialects up to 5.0 check them
-	// again with each package. Later ones refuse these packages until an Authenticate succeeds.
+	// hasDefault is set once the client has sent credentials with Authenticate, even if they were wrong.
 	hasDefault bool
-	standard   credentials
-	// authenticated is the user that a successful Authenticate found. It stays valid until the connection ends, even if
-	// the user is changed or deleted.
+	standard   credentials // applies to requests that carry no credentials
+	// authenticated is the user who signed in with the Authenticate command. The sign-in stays valid for this
+	// connection even if the account is later changed or deleted.
 	authenticated *access.User
-	// last are the credentials that were valid most recently. A client that sends the same ones with every package
-	// costs only a comparison.
+	// last caches the most recent valid credentials. Clients often send the same credentials with every request, and
+	// the cache reduces that check to a comparison.
 	last credentials
 }
 
-// credentials are a login and a password, with the user that they belong to and the version of the users at that time.
+// credentials holds a login and password, along with the cached result of checking them.
 type credentials struct {
 	login, password []byte
-	user            *access.User // nil if they were wrong
-	changes         uint64
+	user            *access.User // is nil if the credentials were wrong
+	changes         uint64       // is the version of the user accounts at the time of the check
 }
 
-// matches reports whether login and password are equal to these, in constant time.
+// matches reports whether login and password equal the stored credentials. It compares them in constant time.
 func (c *credentials) matches(login, password []byte) bool {
 	return subtle.ConstantTimeCompare(c.login, login)&subtle.ConstantTimeCompare(c.password, password) == 1
 }
 
-// user returns the user that a package acts for, nil for an anonymous one. Credentials in the package have precedence
-// over those of Authenticate.
+// user returns the user that a request runs as, or nil if it is anonymous. Credentials in the request take precedence
+// over the connection's default credentials.
 func (c *session) user(f *messages.Frame) (*access.User, error) {
 	id := &c.identity
 	switch {
@@ -60,44 +59,53 @@ func (c *session) user(f *messages.Frame) (*access.User, error) {
 	case id.authenticated != nil:
 		return id.authenticated, nil
 	case id.hasDefault && c.server.dialect.Generation >= core.Generation20:
+		// Authenticate has failed. From 20.6 on, requests without credentials are rejected until it succeeds.
 		return nil, users.ErrUnauthorized
 	case id.hasDefault:
+		// Authenticate has failed. Versions up to 5.0 recheck its credentials with each request.
 		return c.verifyCredentials(&id.standard, id.standard.login, id.standard.password)
 	}
 	return c.server.users.Anonymous(), nil
 }
 
-// verifyCredentials returns the user with a login and a password. memo has the last valid result.
+// verifyCredentials checks a login and password and returns their user. It caches a successful check in memo until any
+// user account changes.
 func (c *session) verifyCredentials(memo *credentials, login, password []byte) (*access.User, error) {
 	changes := c.server.users.Version()
 	if memo.user != nil && memo.changes == changes && memo.matches(login, password) {
 		return memo.user, nil
 	}
+
 	u, err := c.server.users.SignIn(dotnet.DecodeUTF8(string(login)), dotnet.DecodeUTF8(string(password)))
-	if err != nil { // keep the valid credentials in memo
+	if err != nil { // a failed check leaves the cache as it is
 		return nil, err
 	}
+
 	memo.login = append(memo.login[:0], login...)
 	memo.password = append(memo.password[:0], password...)
 	memo.user, memo.changes = u, changes
 	return u, nil
 }
 
-// authenticate serves Authenticate. The credentials become the default of the session, even if they are wrong.
+// authenticate handles the Authenticate command. Its credentials become the connection's default, even if they are
+// wrong.
 func (c *session) authenticate(f *messages.Frame) {
 	if !f.HasCredentials {
 		c.sendText(messages.NotAuthenticated, f.ID, textNoCredentials)
 		return
 	}
+
 	id := &c.identity
 	id.hasDefault, id.authenticated = true, nil
 	id.standard = credentials{login: bytes.Clone(f.Login), password: bytes.Clone(f.Password)}
+
 	u, err := c.verifyCredentials(&id.standard, f.Login, f.Password)
 	if err == nil {
 		id.authenticated = u
 		c.sendText(messages.Authenticated, f.ID, "")
 		return
 	}
+
 	c.log.LogAttrs(context.Background(), slog.LevelInfo, "authentication failed", slog.Any("err", err))
 	switch {
 	case errors.Is(err, users.ErrUnauthorized):
@@ -113,7 +121,7 @@ func (c *session) authenticate(f *messages.Frame) {
 	}
 }
 
-// notAuthenticated replies to a package whose credentials are wrong or could not be checked.
+// notAuthenticated replies to a request whose credentials are wrong or could not be checked.
 func (c *session) notAuthenticated(f *messages.Frame, err error) error {
 	switch {
 	case errors.Is(err, users.ErrUnauthorized):

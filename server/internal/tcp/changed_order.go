@@ -9,33 +9,36 @@ import (
 	"github.com/goeventstore/eventstore/server/internal/core"
 )
 
-// partnerWait is how long a write waits for the next one of its connection.
+// partnerWait is how long a write is delayed so that the next write on its connection can overtake it.
 const partnerWait = time.Millisecond
 
-// waitingWrite is a write of a user who is not an administrator. From 20.6 on, a real server looks up the permissions of
-// each such write on its own, and processes first what it finds first. So writes that are in flight together change
-// places by chance, and those with an exact expected version fail. The writes and the commit of a transaction change
-// places for administrators too, because the server first looks up the stream of the transaction.
+// waitingWrite delays a write so that the next write on the same connection is processed first. If no other write
+// arrives in time, the delayed write is processed alone.
 //
-// Here they change places in a fixed way, so that tests can rely on it: a write waits for the next one of the same
-// connection, and the later one of the two is processed first. If no other write comes, it is processed alone.
+// This imitates EventStoreDB 20.6 and later, which checks the permissions of concurrent writes independently and so
+// reorders them at random. Writes with an exact expected version then fail. We reorder in a fixed way, so that tests
+// can rely on it.
 type waitingWrite struct {
 	mu      sync.Mutex
-	request *core.Request // nil if none waits
-	turn    int           // the number of writes that have waited, so that a late timer does not end the wait of another one
+	request *core.Request // is the delayed write, or nil
+	turn    int           // numbers the delayed writes, so that a stale timer cannot release a newer write
 }
 
-// submitWrite submits a request that writes to the log.
+// submitWrite passes a write request to the log writer, out of order where EventStoreDB could reorder it.
 func (c *session) submitWrite(r *core.Request, size int, u *access.User) error {
+	// An administrator's writes need no permission lookup and keep their order. Transaction writes and commits are the
+	// exception, because EventStoreDB first looks up the transaction's stream.
 	inTransaction := r.Command == messages.TransactionWrite || r.Command == messages.TransactionCommit
-	noRights := c.server.users.Anonymous() != nil // a real server then looks nothing up
+	noRights := c.server.users.Anonymous() != nil // without authorization, EventStoreDB looks nothing up
 	if c.server.dialect.Generation < core.Generation20 || noRights || u.IsAdmin() && !inTransaction {
 		return c.submit(r, size)
 	}
+
 	r.Requester, r.Size = c, size
 	if err := c.reserve(size); err != nil {
 		return err
 	}
+
 	w := &c.partner
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -44,6 +47,7 @@ func (c *session) submitWrite(r *core.Request, size int, u *access.User) error {
 		c.submitted = append(c.submitted, r, first)
 		return nil
 	}
+
 	w.request = r
 	w.turn++
 	turn := w.turn
@@ -51,7 +55,7 @@ func (c *session) submitWrite(r *core.Request, size int, u *access.User) error {
 	return nil
 }
 
-// endWait submits the write that waits, if it is that of this turn.
+// endWait submits the delayed write with the given number. It does nothing if that write was already submitted.
 func (c *session) endWait(turn int) {
 	w := &c.partner
 	w.mu.Lock()

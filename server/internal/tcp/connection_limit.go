@@ -11,18 +11,19 @@ import (
 	"github.com/goeventstore/eventstore/server/internal/core"
 )
 
-// idleAfter is how long a client that has sent a frame may send no request before it can be closed to make room.
+// idleAfter is how long a previously active client must go without a request before its connection can be evicted.
 const idleAfter = time.Minute
 
-// textNoRoom is the reply to a request on a spare connection.
+// textNoRoom is the error sent to a client whose connection exceeds the connection limit.
 const textNoRoom = "The server has reached its limit of 1,000 connections. Close some of them and retry."
 
 var errMakesRoom = errors.New("idle connection evicted because the connection limit was reached")
 
-// serveConn starts the session of a connection. If there are too many, it ends the one that has been idle for longest.
-// If none is idle, the connection is a spare one, or is closed.
+// serveConn starts a session for a new connection. At the connection limit, it evicts the connection that has been idle
+// longest. If none is idle, a few extra connections are allowed for health checks only, and any more are closed.
 func (s *Server) serveConn(conn net.Conn) {
 	c := newSession(s, conn)
+
 	s.mu.Lock()
 	a := core.Admit(s.sessions, s.idlest)
 	c.spare = a.Spare
@@ -31,6 +32,7 @@ func (s *Server) serveConn(conn net.Conn) {
 		s.sessions[c] = struct{}{}
 	}
 	s.mu.Unlock()
+
 	if a.Full {
 		if times, due := s.full.Happened(); due {
 			s.log.LogAttrs(context.Background(), slog.LevelWarn, "too many connections",
@@ -40,6 +42,7 @@ func (s *Server) serveConn(conn net.Conn) {
 	if a.Evicted != nil {
 		a.Evicted.end(errMakesRoom)
 	}
+
 	if refused {
 		_ = conn.Close()
 		return
@@ -47,7 +50,7 @@ func (s *Server) serveConn(conn net.Conn) {
 	c.start()
 }
 
-// idlest returns the session that makes room for another one, nil if all are in use. The caller has the lock.
+// idlest returns the idle session to evict at the connection limit, or nil if all are in use. The caller holds s.mu.
 func (s *Server) idlest() (idlest *session) {
 	now := time.Now()
 	var longest time.Duration
@@ -55,7 +58,7 @@ func (s *Server) idlest() (idlest *session) {
 		idle := now.Sub(time.Unix(0, c.idleSince.Load()))
 		switch {
 		case !c.gotFrame.Load() && idle >= core.UnusedAfter:
-			idle += firstFrameDeadline + idleAfter // it goes before those that were used
+			idle += firstFrameDeadline + idleAfter // connections that never sent a frame are evicted first
 		case c.follows.Load() || idle < idleAfter:
 			continue
 		}
@@ -66,7 +69,7 @@ func (s *Server) idlest() (idlest *session) {
 	return idlest
 }
 
-// noteRequest notes what a client does, for idlest.
+// noteRequest records client activity, so that connections in use are not evicted as idle. Heartbeats do not count.
 func (c *session) noteRequest(command messages.Command) {
 	switch command {
 	case messages.HeartbeatRequest, messages.HeartbeatResponse:
@@ -78,12 +81,14 @@ func (c *session) noteRequest(command messages.Command) {
 	c.requests.Add(1)
 }
 
-// hasRoom reports whether the session may serve a request. A spare one may serve all requests as soon as other
-// connections have ended. Only the read goroutine calls it.
+// hasRoom reports whether the connection limit allows this session to serve a command. A connection over the limit is
+// restricted to health checks until enough other connections have closed. Only the read goroutine calls it.
 func (c *session) hasRoom(command messages.Command) bool {
-	if !c.spare || command == messages.Ping || command == messages.IdentifyClient { // version 3.9.3 refuses IdentifyClient itself
+	// IdentifyClient gets here only when we imitate 3.9.3, which must reject it as an unknown command.
+	if !c.spare || command == messages.Ping || command == messages.IdentifyClient {
 		return true
 	}
+
 	c.server.mu.Lock()
 	defer c.server.mu.Unlock()
 	c.spare = !core.HasRoom(len(c.server.sessions))

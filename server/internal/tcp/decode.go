@@ -10,22 +10,22 @@ import (
 	"github.com/goeventstore/eventstore/server/internal/core"
 )
 
-// shape describes the fields that a message may have. The decoder of a real server is stricter than package messages:
-// it refuses a known field with another wire type, a boolean that is neither 0 nor 1, and an int32 that does not fit.
+// shape lists the field types of a protobuf request, so that we can validate it as strictly as EventStoreDB does. A
+// request is invalid if a known field has the wrong wire type, a boolean is neither 0 nor 1, or an int32 overflows.
 type shape struct {
-	fields [17]kind // by field number
-	nested *shape   // for fields of the kind message
+	fields [17]kind // is indexed by field number
+	nested *shape   // describes the embedded messages, if there are any
 }
 
-// kind is the type of a field.
+// kind is the expected type of a protobuf field.
 type kind uint8
 
 const (
-	unknown kind = iota // ignored
+	unknown kind = iota // the field is skipped
 	text                // a string or bytes
 	int64s
 	int32s
-	numbers32 // 32-bit event numbers: unlike other int32 fields, a value with the highest bit of 32 set is invalid
+	numbers32 // a 32-bit event number; a negative value must be sign-extended to 64 bits
 	boolean
 	message
 )
@@ -47,7 +47,8 @@ var (
 	identifyShape    = shape{fields: [17]kind{1: int32s, 2: text}}
 )
 
-// fits reports whether b is a message of this shape. lenient is the result of session.lenient.
+// fits reports whether b is a valid protobuf message with these field types. If lenient is true, numbers and booleans
+// are not range-checked.
 func (s *shape) fits(b []byte, lenient bool) bool {
 	f := fields{rest: b, lenient: lenient}
 	for f.next(s) {
@@ -58,17 +59,17 @@ func (s *shape) fits(b []byte, lenient bool) bool {
 	return !f.bad
 }
 
-// fields reads the known fields of a message one by one, and stops at an invalid one.
+// fields iterates over the known fields of a protobuf message. It stops at the first invalid field.
 type fields struct {
 	rest    []byte
-	lenient bool // every number is valid
-	bad     bool // an invalid field was found
+	lenient bool // disables the range checks of numbers and booleans
+	bad     bool // is set when an invalid field is found
 	number  int
-	value   uint64 // of a number or a boolean
-	bytes   []byte // of all other fields; it refers to the memory of the message
+	value   uint64 // is the current field's value if it is a number or a boolean
+	bytes   []byte // is the current field's value if it is length-delimited; it shares memory with the message
 }
 
-// next reads the next known field. It returns false at the end or at an invalid field.
+// next advances to the next known field. It returns false at the end of the message or at an invalid field.
 func (f *fields) next(s *shape) bool {
 	for len(f.rest) > 0 {
 		number, typ, n := consumeTag(f.rest)
@@ -77,11 +78,14 @@ func (f *fields) next(s *shape) bool {
 			return false
 		}
 		f.rest = f.rest[n:]
+
 		if int(number) < len(s.fields) && s.fields[number] != unknown {
 			f.number = int(number)
 			f.bad = !f.take(s.fields[number], typ)
 			return !f.bad
 		}
+
+		// Unknown fields are skipped.
 		if n = protowire.ConsumeFieldValue(number, typ, f.rest); n < 0 {
 			f.bad = true
 			return false
@@ -91,12 +95,13 @@ func (f *fields) next(s *shape) bool {
 	return false
 }
 
-// take reads the value of a field, and reports whether it is valid for this kind.
+// take consumes the value of the current field and reports whether it is valid for the expected type.
 func (f *fields) take(want kind, typ protowire.Type) bool {
 	bytes := want == text || want == message
 	if bytes != (typ == protowire.BytesType) || !bytes && typ != protowire.VarintType {
 		return false
 	}
+
 	value, n := consumeVarint(f.rest)
 	if n < 0 {
 		return false
@@ -106,6 +111,7 @@ func (f *fields) take(want kind, typ protowire.Type) bool {
 		f.value = value
 		return f.lenient || want.accepts(value)
 	}
+
 	if value > uint64(len(f.rest)) {
 		return false
 	}
@@ -135,7 +141,7 @@ func (k kind) accepts(value uint64) bool {
 	switch k {
 	case boolean:
 		return value <= 1
-	case int32s: // negative values have 5 or 10 bytes
+	case int32s: // a negative value may be encoded in 5 or 10 bytes
 		return value <= math.MaxUint32 || value >= 1<<64-1<<31
 	case numbers32:
 		return value <= math.MaxInt32 || value >= 1<<64-1<<31
@@ -144,8 +150,8 @@ func (k kind) accepts(value uint64) bool {
 	}
 }
 
-// decodeWrite decodes a WriteEvents request into m, and reports whether it is valid. It does in one pass what
-// writeShape.fits and m.Decode do. The slice m.Events is reused.
+// decodeWrite decodes a WriteEvents request into m and reports whether it is valid. For speed, it validates and decodes
+// in a single pass and reuses the slice m.Events.
 func decodeWrite(b []byte, m *messages.Append, names *messages.Names, lenient bool) bool {
 	*m = messages.Append{Events: m.Events[:0]}
 	f := fields{rest: b, lenient: lenient}
@@ -192,11 +198,11 @@ func decodeNewEvent(b []byte, e *messages.NewEvent, names *messages.Names, lenie
 	return !f.bad
 }
 
-// lenient reports whether numbers may have any value. From 22.6 on, a boolean of 2 is true, and a number that is too
-// large for its field loses its upper bits.
+// lenient reports whether requests may contain out-of-range numbers. EventStoreDB 22.6 and later reads a boolean of 2
+// as true and truncates a number that is too large for its field, so we do too.
 func (c *session) lenient() bool { return c.server.dialect.Generation >= core.Generation226 }
 
-// decode decodes a generated message of a shape, and reports whether it is valid.
+// decode unmarshals the body of a request into m. It returns false if the body is malformed or does not match s.
 func (c *session) decode(s *shape, f *messages.Frame, m proto.Message) bool {
 	return s.fits(f.Body, c.lenient()) && messages.Reply{Command: f.Command, Body: f.Body}.Unmarshal(m) == nil
 }

@@ -5,7 +5,7 @@ import (
 	"github.com/goeventstore/eventstore/server/internal/core"
 )
 
-// numbered has the shapes of requests with event numbers, for versions with 32-bit numbers.
+// numbered describes the requests that contain an event number, for server versions that limit it to 32 bits.
 var numbered = map[messages.Command]*shape{
 	messages.WriteEvents:                  writeShape.with32(2),
 	messages.DeleteStream:                 deleteShape.with32(2),
@@ -18,15 +18,15 @@ var numbered = map[messages.Command]*shape{
 	messages.DeletePersistentSubscription: groupShape.with32(4),
 }
 
-// with32 returns the shape with 32-bit event numbers in one field.
+// with32 returns a copy of s in which the given field must be a 32-bit event number.
 func (s *shape) with32(field int) *shape {
 	narrow := *s
 	narrow.fields[field] = numbers32
 	return &narrow
 }
 
-// numbersFit reports whether the event numbers of a request have the size that this version expects. Other errors are
-// not checked.
+// numbersFit reports whether the event numbers in a request are small enough for the imitated server version. A true
+// result does not mean that the rest of the request is valid.
 func numbersFit(d *core.Rules, f *messages.Frame) bool {
 	s := numbered[f.Command]
 	return !d.Numbers32 || s == nil || s.fits(f.Body, false)

@@ -9,13 +9,14 @@ import (
 )
 
 const (
-	// deliverLimit is how many bytes of events one write to the socket carries, beside the replies.
+	// deliverLimit is the soft limit on the bytes of subscription events in one socket write. Replies do not count.
 	deliverLimit = 256 << 10
-	// deliverTurn is how many of these one subscription may use before it is the turn of the others.
+	// deliverTurn is the soft limit on one subscription's bytes per socket write, so that it cannot starve the rest.
 	deliverTurn = 64 << 10
 )
 
-// markDirty puts a subscription into the queue of those that may have events to deliver. The caller has the lock.
+// markDirty queues a subscription to be checked for new events. It returns false if the subscription is already queued
+// or is not active. The caller holds o.mu.
 func (o *output) markDirty(sub *subscription) bool {
 	if !sub.live || sub.dirty || sub.unsubscribed {
 		return false
@@ -25,9 +26,9 @@ func (o *output) markDirty(sub *subscription) bool {
 	return true
 }
 
-// dirtyQueue has the subscriptions that may have events to deliver, in the order of their turns.
+// dirtyQueue is a FIFO queue of the subscriptions that may have events to deliver.
 type dirtyQueue struct {
-	first, last *subscription // linked by nextDirty
+	first, last *subscription // are the ends of a list linked through nextDirty
 	length      int
 }
 
@@ -50,31 +51,33 @@ func (q *dirtyQueue) pop() *subscription {
 	return sub
 }
 
-// deliverAll appends the events of the first subscriptions in the queue, as far as one write carries them. It does not
-// look at the others, so that a write costs the same for any number of subscriptions. A subscription with more events
-// goes to the end of the queue.
+// deliverAll fills the next socket write with events, taking the queued subscriptions in round-robin order. It stops
+// once the write is full, so its cost does not grow with the number of subscriptions.
 func (c *session) deliverAll(b *batch, view func() core.View) error {
 	for i := 0; i < b.dirty && len(b.events) < deliverLimit; i++ {
 		sub := c.out.takeDirty()
 		if sub == nil {
 			continue
 		}
-		// The view must be taken after takeDirty. A commit before that has not marked the subscription again.
+
+		// Get the view of the log only after dequeuing the subscription. Otherwise, an event committed in between would
+		// be missed: it would not be in the view, and it would not requeue the subscription.
 		more, err := c.deliver(sub, view(), b)
 		if err != nil {
 			return err
 		}
+
 		if more {
 			c.markAgain(sub)
 		}
-		if sub.filter.TurnIsOver() { // replies and heartbeats wait
+		if sub.filter.TurnIsOver() { // a slow filter must not delay replies and heartbeats
 			break
 		}
 	}
 	return nil
 }
 
-// takeDirty removes the first subscription from the queue and returns it, or nil if the client has unsubscribed.
+// takeDirty dequeues the next subscription to check for events. It returns nil if that subscription has been canceled.
 func (o *output) takeDirty() *subscription {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -85,7 +88,8 @@ func (o *output) takeDirty() *subscription {
 	return sub
 }
 
-// markAgain marks a subscription again. The write loop checks the queue before it waits.
+// markAgain requeues a subscription that has more events to deliver. No wake-up is needed, because the write goroutine
+// checks the queue before it sleeps.
 func (c *session) markAgain(sub *subscription) {
 	c.out.mu.Lock()
 	c.out.markDirty(sub)
@@ -97,9 +101,11 @@ func (c *session) deliver(sub *subscription, v core.View, b *batch) (more bool, 
 	if sub.consumer != nil {
 		return c.deliverMessages(sub.consumer, b)
 	}
+
 	limit := min(deliverLimit, len(b.events)+deliverTurn)
 	narrow := c.numbers32()
 	var failed, filterErr error
+
 	sub.filter.BeginTurn()
 	yield := func(r *store.Record) bool {
 		if len(b.events) >= limit || sub.filter.TurnIsOver() {
@@ -109,6 +115,7 @@ func (c *session) deliver(sub *subscription, v core.View, b *batch) (more bool, 
 		if r.Kind != store.Event {
 			return true
 		}
+
 		picked := sub.stream != "" || !c.server.dialect.HiddenFromAll(r.Stream)
 		if picked {
 			if picked, filterErr = sub.filter.Picks(r); filterErr != nil {
@@ -122,12 +129,14 @@ func (c *session) deliver(sub *subscription, v core.View, b *batch) (more bool, 
 			}
 			b.events, failed = appendAppeared(b.events, sub.id, &out, r.Position())
 		}
+
 		sub.advance(r)
 		if failed == nil {
 			b.events, failed = sub.appendCheckpoint(b.events, r.Position())
 		}
 		return failed == nil
 	}
+
 	switch {
 	case sub.stream == "":
 		err = v.LendingStore().Log(sub.place, v.At, yield)
@@ -137,6 +146,7 @@ func (c *session) deliver(sub *subscription, v core.View, b *batch) (more bool, 
 	case sub.number != noNumber:
 		err = v.LendingStore().Events(sub.stream, sub.number, messages.DeletedNumber, v.At, yield)
 	}
+
 	if filterErr != nil {
 		b.events, failed = sub.appendFailure(b.events, filterErr)
 	}
@@ -155,7 +165,7 @@ func (sub *subscription) advance(r *store.Record) {
 	}
 }
 
-// appendAppeared appends the frame that delivers an event.
+// appendAppeared appends a StreamEventAppeared frame, which delivers one event to a subscriber.
 func appendAppeared(b []byte, id messages.ID, out *core.Resolved, at store.Position) ([]byte, error) {
 	start := len(b)
 	b = messages.AppendFrameStart(b, messages.StreamEventAppeared, id, nil)

@@ -10,12 +10,13 @@ import (
 	"github.com/goeventstore/eventstore/server/internal/core"
 )
 
-// denied reports whether a request is refused because the user lacks a permission. From 20.6 on, permissions are checked before
-// the state of the node, so a node that is not ready, or does not lead, replies to such a request itself.
+// denied reports whether a request must fail with "access denied" even on a node that is not ready or not the leader.
+// EventStoreDB 20.6 and later checks permissions before the state of the node, so we do too.
 func (c *session) denied(f *messages.Frame, u *access.User) bool {
 	if c.server.dialect.Generation < core.Generation20 {
 		return false
 	}
+
 	right, stream := access.Read, ""
 	switch f.Command {
 	case messages.WriteEvents, messages.TransactionStart:
@@ -37,13 +38,14 @@ func (c *session) denied(f *messages.Frame, u *access.User) bool {
 	default:
 		return false
 	}
+
 	if stream == "" {
 		stream = access.AllStreams
 	}
 	return !c.server.node.Access.Allowed(u, stream, right)
 }
 
-// textField returns the field of a message that has this number, or "" if there is none.
+// textField returns the string field with the given number from a protobuf message, or "" if it is missing.
 func textField(b []byte, number protowire.Number) string {
 	return dotnet.DecodeUTF8(string(wire.FindText(b, number)))
 }

@@ -12,21 +12,21 @@ import (
 	"github.com/goeventstore/eventstore/server/internal/core"
 )
 
-// service says how a command is served.
+// service describes how the server handles one TCP command.
 type service struct {
-	// serve replies to a request of the user u. It runs in the session's read goroutine. f, and the memory it refers
-	// to, are valid until serve returns. An error ends the connection.
+	// serve handles a request from user u, on the session's read goroutine. Returning an error closes the connection.
+	// The frame and its memory are valid only until serve returns.
 	serve func(c *session, f *messages.Frame, u *access.User) error
-	// zeroID says that the correlation id of the request may be zero.
+	// zeroID allows the request to have a correlation ID of zero.
 	zeroID bool
-	// ignored says that the request gets no reply.
+	// ignored makes the server discard the request without a reply.
 	ignored bool
-	// filtered: only some versions know the command.
+	// filtered marks a command that exists only in server versions with server-side filtering.
 	filtered bool
 }
 
-// services has the commands that need to know the user. The others are served by handle. Commands that are in neither
-// place are unknown, or only servers send them.
+// services maps each command that runs as a user to its handler. Connection-level commands, such as heartbeats, are in
+// session.handle instead. Any other command is unknown or is sent only by servers.
 var services = [256]service{
 	messages.Ping:                     {serve: (*session).ping, zeroID: true},
 	messages.WriteEvents:              {serve: (*session).writeEvents},
@@ -54,7 +54,7 @@ var services = [256]service{
 	messages.PersistentSubscriptionAckEvents: {serve: (*session).ackEvents},
 	messages.PersistentSubscriptionNakEvents: {serve: (*session).nakEvents},
 
-	// Answers that a node of a cluster forwards.
+	// Cluster nodes forward these replies to each other, so receiving one is not an error.
 	messages.WriteEventsCompleted:       {ignored: true},
 	messages.TransactionStartCompleted:  {ignored: true},
 	messages.TransactionWriteCompleted:  {ignored: true},
@@ -62,7 +62,8 @@ var services = [256]service{
 	messages.DeleteStreamCompleted:      {ignored: true},
 }
 
-// nodeCommands has the names of the commands between nodes. A real server uses them when it refuses such a command.
+// nodeCommands names the commands that cluster nodes send to each other. EventStoreDB puts the name in its error
+// message when a client sends such a command, so we do too.
 var nodeCommands = map[messages.Command]string{
 	0x05: "PrepareAck",
 	0x06: "CommitAck",
@@ -77,7 +78,7 @@ var nodeCommands = map[messages.Command]string{
 	0x16: "ReplicaSubscribed",
 }
 
-// renamedCommands has the names that are different from 20.6 on. For "" the command does not exist any more.
+// renamedCommands holds the command names that changed in EventStoreDB 20.6. An empty name marks a removed command.
 var renamedCommands = map[messages.Command]string{
 	0x05:                               "",
 	0x06:                               "",
@@ -92,14 +93,16 @@ const (
 	textOutOfBounds = "Index was outside the bounds of the array."
 )
 
-// handle serves a frame. An error ends the connection.
+// handle processes one frame from the client. Returning an error closes the connection.
 func (c *session) handle(f *messages.Frame) error {
 	if err := c.checkCredentials(f); err != nil {
 		return err
 	}
 	if f.Trusted {
-		return errProtocol{id: f.ID, text: textTrusted} // a real server has no other protocol error with the id of the request
+		// Unlike its errors for unreadable frames, EventStoreDB sends this error with the request's ID.
+		return errProtocol{id: f.ID, text: textTrusted}
 	}
+
 	switch f.Command {
 	case messages.HeartbeatRequest:
 		return c.out.sendUrgent(messages.HeartbeatResponse, f.ID)
@@ -125,15 +128,16 @@ func (c *session) handle(f *messages.Frame) error {
 	}
 }
 
-// maxCredential is the longest login and password from 20.6 on, in bytes.
+// maxCredential is the maximum length in bytes of a login or password in EventStoreDB 20.6 and later.
 const maxCredential = 127
 
-// checkCredentials returns an error for credentials that a real server cannot decode. It ends the connection.
+// checkCredentials returns a protocol error if the imitated server version could not decode the frame's credentials.
 func (c *session) checkCredentials(f *messages.Frame) error {
 	const text = "Received bad network package. Error: %s length must be less than %d bytes."
 	older := c.server.dialect.Generation < core.Generation20
 	switch {
-	case older && f.HasCredentials && len(f.Password) == 0 && len(f.Body) == 0: // it wants two bytes after the login
+	case older && f.HasCredentials && len(f.Password) == 0 && len(f.Body) == 0:
+		// Versions before 20.6 require at least two bytes after the login.
 		return errProtocol{text: frameText(fmt.Errorf("%w: an empty password before an empty body", messages.ErrMalformed))}
 	case older:
 		return nil
@@ -148,11 +152,12 @@ func (c *session) checkCredentials(f *messages.Frame) error {
 	}
 }
 
-// handleRequest finds the user of a request and dispatches it.
+// handleRequest checks the connection limit and the credentials of a request, and then dispatches it.
 func (c *session) handleRequest(f *messages.Frame) error {
 	if !c.hasRoom(f.Command) {
 		return errProtocol{id: f.ID, text: textNoRoom}
 	}
+
 	// Wrong credentials are reported before any other error, even for an unknown command.
 	u, err := c.user(f)
 	if err != nil {
@@ -161,7 +166,7 @@ func (c *session) handleRequest(f *messages.Frame) error {
 	return c.dispatch(f, u)
 }
 
-// dispatch serves a request of a known user.
+// dispatch validates a request whose user has been determined, and calls the handler for its command.
 func (c *session) dispatch(f *messages.Frame, u *access.User) error {
 	s := &services[f.Command]
 	switch {
@@ -181,7 +186,8 @@ func (c *session) dispatch(f *messages.Frame, u *access.User) error {
 	return nil
 }
 
-// refusal returns the reply to a request that the node does not serve in its state, and nil if it does.
+// refusal returns a NotHandled reply if the node cannot serve the request in its current state, for example during
+// shutdown. Otherwise, it returns nil.
 func (c *session) refusal(f *messages.Frame) *pb.NotHandled {
 	switch {
 	case c.server.node.IsShuttingDown() && f.Command != messages.Ping:
@@ -193,14 +199,15 @@ func (c *session) refusal(f *messages.Frame) *pb.NotHandled {
 	}
 }
 
-// badRequest refuses a request and keeps the connection. The second line of the text is empty for most errors.
+// badRequest replies with BadRequest and leaves the connection open. The last argument, which is usually empty, becomes
+// the second line of the error message.
 func (c *session) badRequest(f *messages.Frame, second string) {
 	c.log.LogAttrs(context.Background(), slog.LevelDebug, "bad request", slog.String("command", f.Command.String()))
 	c.sendText(messages.BadRequest, f.ID,
 		fmt.Sprintf("Could not unwrap network package for command %s.\n%s", commandName(c.server.dialect, f.Command), second))
 }
 
-// commandName returns the name of a command, or its number if this version does not know it.
+// commandName returns the name of a command for error messages, or its number if the imitated server version lacks it.
 func commandName(d *core.Rules, command messages.Command) string {
 	known := command.Known()
 	switch command {
@@ -212,10 +219,12 @@ func commandName(d *core.Rules, command messages.Command) string {
 		known = !d.NoIdentify
 	default:
 	}
+
 	name, isNodes := nodeCommands[command]
 	if renamed, ok := renamedCommands[command]; ok && d.Generation >= core.Generation20 {
 		name, isNodes, known = renamed, renamed != "", false
 	}
+
 	switch {
 	case known:
 		return command.String()
@@ -226,7 +235,7 @@ func commandName(d *core.Rules, command messages.Command) string {
 	}
 }
 
-// ping serves Ping. It may have any body and a zero id.
+// ping replies to a Ping with a Pong that echoes its body. Any body and any correlation ID are accepted.
 func (c *session) ping(f *messages.Frame, _ *access.User) error {
 	b := messages.AppendFrameStart(c.scratch[:0], messages.Pong, f.ID, nil)
 	c.send(append(b, f.Body...))

@@ -17,13 +17,13 @@ var (
 	filteredSubscribeShape = shape{fields: [17]kind{1: text, 2: boolean, 3: message, 4: int32s}, nested: &filterShape}
 )
 
-// filteredRequest is a request with a filter.
+// filteredRequest is a read or subscribe request that carries a server-side filter.
 type filteredRequest interface {
 	proto.Message
 	GetFilter() *pb.Filter
 }
 
-// filtered decodes a request with a filter, and reports whether both are valid.
+// filtered decodes a request into m and returns its filter. It returns false if the request or the filter is invalid.
 func (c *session) filtered(s *shape, f *messages.Frame, m filteredRequest) (picked *core.Filter, ok bool) {
 	if !c.decode(s, f, m) {
 		return nil, false
@@ -31,7 +31,7 @@ func (c *session) filtered(s *shape, f *messages.Frame, m filteredRequest) (pick
 	return core.NewFilter(m.GetFilter())
 }
 
-// readFiltered serves FilteredReadAllEventsForward and FilteredReadAllEventsBackward.
+// readFiltered handles a filtered read of $all, in either direction.
 func (c *session) readFiltered(f *messages.Frame, u *access.User) error {
 	var m pb.FilteredReadAllEvents
 	picked, ok := c.filtered(&filteredReadShape, f, &m)
@@ -39,13 +39,16 @@ func (c *session) readFiltered(f *messages.Frame, u *access.User) error {
 		c.badRequest(f, "")
 		return nil
 	}
+
 	read := messages.AllRead{
 		Commit: m.GetCommitPosition(), Prepare: m.GetPreparePosition(), Count: m.GetMaxCount(), ResolveLinks: m.GetResolveLinkTos(),
 		Backward: f.Command == messages.FilteredReadAllEventsBackward,
 	}
 	if c.server.dialect.Generation >= core.Generation20 && !c.server.node.Access.Allowed(u, access.AllStreams, access.Read) {
-		return c.sendAllPage(f, u, &read) // a real server refuses it like a read without a filter
+		// EventStoreDB reports "access denied" with the reply type of an unfiltered read, so we do too.
+		return c.sendAllPage(f, u, &read)
 	}
+
 	answer := messages.FilteredReadAllEventsForwardCompleted
 	if read.Backward {
 		answer = messages.FilteredReadAllEventsBackwardCompleted
@@ -54,11 +57,12 @@ func (c *session) readFiltered(f *messages.Frame, u *access.User) error {
 	if w.Left <= 0 {
 		w.Left = read.Count
 	}
+
 	r := c.readAs(u)
 	return c.sendPage(r.AppendAllPage(messages.AppendFrameStart(c.out.newPage(), answer, f.ID, nil), &read, w))
 }
 
-// subscribeFiltered serves FilteredSubscribeToStream.
+// subscribeFiltered starts a subscription that delivers only the events that match a filter.
 func (c *session) subscribeFiltered(f *messages.Frame, u *access.User) error {
 	var m pb.FilteredSubscribeToStream
 	picked, ok := c.filtered(&filteredSubscribeShape, f, &m)
@@ -71,25 +75,27 @@ func (c *session) subscribeFiltered(f *messages.Frame, u *access.User) error {
 			return err
 		}
 	}
+
 	return c.subscribeTo(f, u, &subscription{
 		stream: dotnet.DecodeUTF8(m.GetEventStreamId()), resolve: m.GetResolveLinkTos(),
 		filter: picked, interval: max(m.GetCheckpointInterval(), 1),
 	})
 }
 
-// appendFailure ends a subscription whose filter has failed, and appends the frame that says why. That is BadRequest,
-// because SubscriptionDropped has no text, and clients subscribe again after it.
+// appendFailure cancels a subscription whose filter has failed, and appends a frame that reports the error.
 func (sub *subscription) appendFailure(b []byte, cause error) ([]byte, error) {
 	sub.session.server.subscriptions.remove(sub)
 	o := sub.session.out
 	o.mu.Lock()
 	sub.unsubscribed = true
 	o.mu.Unlock()
+
+	// We send BadRequest because SubscriptionDropped cannot carry a message and would make the client resubscribe.
 	return messages.EndFrame(append(messages.AppendFrameStart(b, messages.BadRequest, sub.id, nil), cause.Error()...), len(b))
 }
 
-// appendCheckpoint is called for each event that a filtered subscription has examined. After every sub.interval events
-// it appends a frame with the position.
+// appendCheckpoint counts an event that a filtered subscription has examined, whether or not it matched. Once every
+// sub.interval events, it appends a CheckpointReached frame to tell the client the current position.
 func (sub *subscription) appendCheckpoint(b []byte, at store.Position) ([]byte, error) {
 	if sub.interval == 0 {
 		return b, nil
@@ -98,6 +104,7 @@ func (sub *subscription) appendCheckpoint(b []byte, at store.Position) ([]byte, 
 		return b, nil
 	}
 	sub.seen = 0
+
 	start := len(b)
 	b = messages.AppendFrameStart(b, messages.CheckpointReached, sub.id, nil)
 	b, err := messages.Of(messages.CheckpointReached, &pb.CheckpointReached{

@@ -11,18 +11,18 @@ import (
 	"github.com/goeventstore/eventstore/server/internal/groupservice"
 )
 
-// groupConsumer is a consumer of a group on this connection. The messages of the group wait here for the session's
-// write goroutine. They are stored as events of the log, not as frames, so that a slow client with a large window uses
-// little memory.
+// groupConsumer is a client's connection to a persistent subscription group. It buffers the group's messages until the
+// session's write goroutine sends them. The buffer refers to stored events instead of holding encoded frames, so a slow
+// client with many messages in flight uses little memory.
 type groupConsumer struct {
 	groupservice.Member
 	subscription
 
-	// The lock of the session's output guards these.
+	// The mutex of the session's output guards these fields.
 	waiting []delivery
-	dropped bool // the group has dropped the consumer; the client has to be told
+	dropped bool // is set when the group drops the consumer, so that the client is notified
 
-	taken []delivery // used by the write goroutine only
+	taken []delivery // holds the messages being sent; only the write goroutine uses it
 }
 
 type delivery struct {
@@ -30,17 +30,19 @@ type delivery struct {
 	retries int
 }
 
-// connectToGroup serves ConnectToPersistentSubscription.
+// connectToGroup adds the client as a consumer of a persistent subscription group.
 func (c *session) connectToGroup(f *messages.Frame, u *access.User) error {
 	var m pb.ConnectToPersistentSubscription
 	if !c.decode(&groupConnectShape, f, &m) || m.GetSubscriptionId() == "" || m.GetAllowedInFlightMessages() < 0 {
 		c.badRequest(f, "")
 		return nil
 	}
+
 	stream, known := dotnet.DecodeUTF8(m.GetEventStreamId()), u != nil || c.server.node.Dialect.Generation < core.Generation20
 	if !known || !c.server.node.Access.Allowed(u, stream, access.Read) {
 		return c.dropped(f.ID, pb.SubscriptionDropped_AccessDenied)
 	}
+
 	consumer := &groupConsumer{}
 	consumer.subscription = subscription{session: c, id: f.ID, stream: stream, consumer: consumer}
 	consumer.Member = groupservice.Member{Session: c, Consumer: groups.Consumer{
@@ -49,9 +51,10 @@ func (c *session) connectToGroup(f *messages.Frame, u *access.User) error {
 	if u != nil {
 		consumer.User = u.Login
 	}
-	if c.server.node.Dialect.Generation >= core.Generation20 { // older servers do not report it
+	if c.server.node.Dialect.Generation >= core.Generation20 { // older versions do not report the connection name
 		consumer.Name = c.name
 	}
+
 	result, err := c.server.groups.Connect(stream, dotnet.DecodeUTF8(m.GetSubscriptionId()), &consumer.Member, func(key string, again bool) error {
 		confirmation, err := c.groupConfirmation(stream, key)
 		if err != nil {
@@ -73,18 +76,21 @@ func (c *session) connectToGroup(f *messages.Frame, u *access.User) error {
 	return nil
 }
 
-// groupConfirmation returns the confirmation of a connection to a group, with the end of the stream and of the log.
+// groupConfirmation builds the reply to a consumer that has joined a group. The reply includes the stream's last event
+// number and the log's last commit position.
 func (c *session) groupConfirmation(stream, key string) (*pb.PersistentSubscriptionConfirmation, error) {
 	v := c.server.node.View()
 	info, err := v.Info(stream)
 	if err != nil {
 		return nil, err
 	}
+
 	last := info.Last
 	if info.Deleted {
 		last = messages.DeletedNumber
 	}
 	last = c.numberForClient(last)
+
 	at, err := v.IndexedPosition()
 	if err != nil {
 		return nil, err
@@ -92,7 +98,7 @@ func (c *session) groupConfirmation(stream, key string) (*pb.PersistentSubscript
 	return &pb.PersistentSubscriptionConfirmation{LastCommitPosition: &at, SubscriptionId: &key, LastEventNumber: &last}, nil
 }
 
-// dropped tells a client that its subscription was refused.
+// dropped rejects a subscription request by sending SubscriptionDropped with the given reason.
 func (c *session) dropped(id messages.ID, reason pb.SubscriptionDropped_SubscriptionDropReason) error {
 	return c.sendMessage(messages.SubscriptionDropped, id, &pb.SubscriptionDropped{Reason: &reason})
 }
@@ -102,9 +108,10 @@ func (consumer *groupConsumer) Deliver(e *groups.Event, retries int) {
 	o := consumer.session.out
 	o.mu.Lock()
 	consumer.waiting = append(consumer.waiting, delivery{*e, retries})
-	slow := len(consumer.waiting) > maxPendingFrames // the client acks messages without reading them
+	slow := len(consumer.waiting) > maxPendingFrames // happens if the client acks messages without reading them
 	marked := o.markDirty(&consumer.subscription)
 	o.mu.Unlock()
+
 	if marked {
 		core.Signal(o.wake)
 	}
@@ -113,31 +120,36 @@ func (consumer *groupConsumer) Deliver(e *groups.Event, retries int) {
 	}
 }
 
-// Drop implements groups.Receiver. The client is told after the messages that wait. The caller has the lock of the
-// group service.
+// Drop implements groups.Receiver. The client is notified once it has been sent the buffered messages. The caller holds
+// the lock of the group service.
 func (consumer *groupConsumer) Drop() {
 	consumer.Dropped()
+
 	o := consumer.session.out
 	o.mu.Lock()
 	consumer.dropped = true
 	marked := o.markDirty(&consumer.subscription)
 	o.mu.Unlock()
+
 	if marked {
 		core.Signal(o.wake)
 	}
 }
 
-// deliverMessages appends the messages that wait to b, and reports whether there are more than this write may carry.
+// deliverMessages appends a consumer's buffered messages to b. It returns true if it stopped at the size limit, in
+// which case more messages may remain.
 func (c *session) deliverMessages(consumer *groupConsumer, b *batch) (more bool, err error) {
 	limit := min(deliverLimit, len(b.events)+deliverTurn)
 	narrow, counted := c.numbers32(), c.server.dialect.Generation > core.Generation394
+
 	for len(b.events) < limit {
 		if len(consumer.taken) == 0 {
 			c.out.mu.Lock()
-			consumer.taken, consumer.waiting = consumer.waiting, nil // so that an idle consumer keeps no memory of a burst
+			consumer.taken, consumer.waiting = consumer.waiting, nil // nil frees the memory after a burst
 			last := len(consumer.taken) == 0 && consumer.dropped
 			consumer.unsubscribed = last
 			c.out.mu.Unlock()
+
 			if last {
 				start := len(b.events)
 				b.events = messages.AppendFrameStart(b.events, messages.SubscriptionDropped, consumer.id, nil)
@@ -148,6 +160,7 @@ func (c *session) deliverMessages(consumer *groupConsumer, b *batch) (more bool,
 				return false, nil
 			}
 		}
+
 		if b.events, err = appendMessage(b.events, consumer.id, &consumer.taken[0], narrow, counted); err != nil {
 			return false, err
 		}
@@ -157,7 +170,7 @@ func (c *session) deliverMessages(consumer *groupConsumer, b *batch) (more bool,
 	return true, nil
 }
 
-// appendMessage appends the frame that delivers a message. Older versions do not send the number of retries.
+// appendMessage appends the frame that delivers one message of a persistent subscription to its consumer.
 func appendMessage(b []byte, id messages.ID, d *delivery, narrow, counted bool) ([]byte, error) {
 	const retryCount = 2
 	var event, link []byte
@@ -168,10 +181,11 @@ func appendMessage(b []byte, id messages.ID, d *delivery, narrow, counted bool) 
 	if followed != nil {
 		link = core.EncodedFor(followed, narrow)
 	}
+
 	start := len(b)
 	b = messages.AppendFrameStart(b, messages.PersistentSubscriptionStreamEventAppeared, id, nil)
 	b = messages.AppendIndexed(b, 1, event, link)
-	if counted {
+	if counted { // versions up to 3.9.4 do not send the retry count
 		b = wire.AppendInt(b, retryCount, int64(d.retries))
 	}
 	return messages.EndFrame(b, start)

@@ -25,7 +25,7 @@ var (
 	nakShape          = shape{fields: [17]kind{1: text, 2: text, 3: text, 4: int64s}}
 )
 
-// settingsOf returns the settings of a group from a request. Create and update requests have the same fields.
+// settingsOf extracts a group's settings from a create or update request. Both requests have the same fields.
 func settingsOf(m *pb.CreatePersistentSubscription) *groups.Settings {
 	strategy := dotnet.DecodeUTF8(m.GetNamedConsumerStrategy())
 	if strategy == "" {
@@ -34,6 +34,7 @@ func settingsOf(m *pb.CreatePersistentSubscription) *groups.Settings {
 			strategy = groups.RoundRobin
 		}
 	}
+
 	return &groups.Settings{
 		Stream: dotnet.DecodeUTF8(m.GetEventStreamId()), Group: dotnet.DecodeUTF8(m.GetSubscriptionGroupName()),
 		ResolveLinks: m.GetResolveLinkTos(), Statistics: m.GetRecordStatistics(),
@@ -45,41 +46,45 @@ func settingsOf(m *pb.CreatePersistentSubscription) *groups.Settings {
 	}
 }
 
-// createGroup serves CreatePersistentSubscription.
+// createGroup handles a request to create a persistent subscription group.
 func (c *session) createGroup(f *messages.Frame, u *access.User) error {
 	return c.manage(f, func(m *pb.CreatePersistentSubscription, done groupservice.Done) {
 		c.server.groups.Create(u, settingsOf(m), done)
 	})
 }
 
-// updateGroup serves UpdatePersistentSubscription.
+// updateGroup handles a request to change the settings of a persistent subscription group.
 func (c *session) updateGroup(f *messages.Frame, u *access.User) error {
 	return c.manage(f, func(m *pb.CreatePersistentSubscription, done groupservice.Done) {
 		c.server.groups.Update(u, settingsOf(m), done)
 	})
 }
 
-// deleteGroup serves DeletePersistentSubscription. A real server decodes it like a create request.
+// deleteGroup handles a request to delete a persistent subscription group. EventStoreDB decodes the body as if it were
+// a create request, so we do too.
 func (c *session) deleteGroup(f *messages.Frame, u *access.User) error {
 	return c.manage(f, func(m *pb.CreatePersistentSubscription, done groupservice.Done) {
 		c.server.groups.Delete(u, dotnet.DecodeUTF8(m.GetEventStreamId()), dotnet.DecodeUTF8(m.GetSubscriptionGroupName()), done)
 	})
 }
 
-// manage decodes a request about a group, calls do, and sends the reply when the result is known. The request counts
-// toward the session's share of the writer, with the size of the event that the writer gets.
+// manage decodes a request to create, update or delete a group and passes it to do. The reply is sent when do reports
+// the result, which may happen later and on the log writer's goroutine.
 func (c *session) manage(f *messages.Frame, do func(m *pb.CreatePersistentSubscription, done groupservice.Done)) error {
 	var m pb.CreatePersistentSubscription
 	if !c.decode(&groupShape, f, &m) {
 		c.badRequest(f, "")
 		return nil
 	}
-	const entry = 512 // approximate size of a group in the event that stores all groups
+
+	// Each change writes an event that lists all groups, so that event counts against the session's write quota.
+	const entry = 512
 	id, completed, size := f.ID, f.Command+1, len(f.Body)+entry*c.server.groups.Count()
 	if err := c.reserve(size); err != nil {
 		return err
 	}
-	do(&m, func(result groupservice.Result, reason string) { // the writer's goroutine may call this
+
+	do(&m, func(result groupservice.Result, reason string) {
 		b := messages.AppendFrameStart(nil, completed, id, nil)
 		b = wire.AppendInt(b, 1, int64(result.Wire()))
 		b, err := messages.EndFrame(wire.AppendString(b, 2, reason), 0)
@@ -93,7 +98,7 @@ func (c *session) manage(f *messages.Frame, do func(m *pb.CreatePersistentSubscr
 	return nil
 }
 
-// ackRequest is the content of an ack or a nak. It refers to the memory of the frame and of the session.
+// ackRequest is a decoded ack or nak. Its slices point into reused buffers and are valid only for the current request.
 type ackRequest struct {
 	key    []byte
 	ids    []uuid.UUID
@@ -125,20 +130,21 @@ func decodeAck(s *shape, b []byte, p *ackRequest) bool {
 
 const maxKeptIDs = 4096
 
-// readAck decodes the ack or nak in a frame.
+// readAck decodes the ack or nak in a frame and reports whether it is valid. It reuses the session's ID buffer.
 func (c *session) readAck(s *shape, f *messages.Frame) (p ackRequest, ok bool) {
 	p.ids = c.ids[:0]
 	ok = decodeAck(s, f.Body, &p)
 	if cap(p.ids) <= maxKeptIDs {
 		c.ids = p.ids[:0]
 	}
+
 	if name := dotnet.DecodeUTF8(string(p.key)); ok && len(name) != len(p.key) {
 		p.key = []byte(name)
 	}
 	return p, ok
 }
 
-// ackEvents serves PersistentSubscriptionAckEvents, which has no reply.
+// ackEvents handles a consumer's acknowledgment of messages. A valid request gets no reply.
 func (c *session) ackEvents(f *messages.Frame, _ *access.User) error {
 	p, ok := c.readAck(&ackShape, f)
 	if ok && len(p.key) > 0 && len(p.ids) == 0 && c.server.dialect.Generation >= core.Generation226 {
@@ -148,14 +154,15 @@ func (c *session) ackEvents(f *messages.Frame, _ *access.User) error {
 		c.badRequest(f, "")
 		return nil
 	}
+
 	c.server.groups.Ack(p.key, f.ID, p.ids)
 	return nil
 }
 
-// maxReason bounds the text of a nak. It is stored with every message that the nak parks.
+// maxReason limits the length of the reason given in a nak, because it is stored with every message that the nak parks.
 const maxReason = 64 << 10
 
-// nakEvents serves PersistentSubscriptionNakEvents, which has no reply.
+// nakEvents handles a consumer's negative acknowledgment of messages. A valid request gets no reply.
 func (c *session) nakEvents(f *messages.Frame, _ *access.User) error {
 	p, ok := c.readAck(&nakShape, f)
 	if ok && len(p.ids) == 0 && c.server.dialect.Generation >= core.Generation226 {
@@ -168,6 +175,7 @@ func (c *session) nakEvents(f *messages.Frame, _ *access.User) error {
 		c.badRequest(f, "")
 		return nil
 	}
+
 	said := bytes.ToValidUTF8(p.text[:min(len(p.text), maxReason)], []byte("\uFFFD"))
 	c.server.groups.Nak(p.key, f.ID, p.ids, p.action, string(said))
 	return nil

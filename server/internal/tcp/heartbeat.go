@@ -9,7 +9,7 @@ import (
 	"github.com/goeventstore/eventstore/server/internal/core"
 )
 
-// The heartbeats of the client port of a real server.
+// These heartbeat timings match those that EventStoreDB uses for client connections.
 const (
 	heartbeatInterval = 2000 * time.Millisecond
 	heartbeatTimeout  = 1000 * time.Millisecond
@@ -24,13 +24,13 @@ var (
 	errNoFirstFrame = errors.New("the client sent no complete frame")
 )
 
-// watchHeartbeats sends a heartbeat request to a silent client, and ends the session if it does not reply within a
-// second. Every byte counts as a sign of life. A client is silent only if the read goroutine has waited for it all the
-// time; while it serves a request, bytes of the client may wait in the socket.
+// watchHeartbeats detects dead clients. It sends a heartbeat request to a silent client, and closes the connection if
+// nothing arrives within a second. Any received byte counts as a reply.
 func (c *session) watchHeartbeats() {
-	w := heartbeatWatch{session: c, started: time.Now(), seen: 1} // 1 is the first read from the client
+	w := heartbeatWatch{session: c, started: time.Now(), seen: 1} // the read counter is 1 during the first read
 	w.timer = time.NewTimer(heartbeatInterval)
 	defer w.timer.Stop()
+
 	if c.server.dialect.Generation >= core.Generation20 {
 		w.checkRegularly()
 	} else {
@@ -38,27 +38,29 @@ func (c *session) watchHeartbeats() {
 	}
 }
 
-// heartbeatWatch is the state of watchHeartbeats.
+// heartbeatWatch holds the state of the goroutine that monitors a connection's heartbeats.
 type heartbeatWatch struct {
 	*session
 	started time.Time
 	timer   *time.Timer
-	seen    uint64 // session.reads at the last check
-	asked   uint64 // requests
-	served  uint64 // session.requests at the last check
+	seen    uint64 // is the session's read counter at the last check
+	asked   uint64 // counts the heartbeat requests sent
+	served  uint64 // is the session's request counter at the last check
 }
 
-// next waits for the next check. It returns false at the end of the session.
+// next sleeps until the next heartbeat check is due. It returns false if the session has closed.
 func (w *heartbeatWatch) next() bool {
 	select {
 	case <-w.timer.C:
 	case <-w.stop:
 		return false
 	}
+
 	if served := w.requests.Load(); served != w.served {
 		w.served = served
 		w.idleSince.Store(time.Now().UnixNano())
 	}
+
 	if !w.gotFrame.Load() && time.Since(w.started) >= firstFrameDeadline {
 		w.end(errNoFirstFrame)
 		return false
@@ -66,12 +68,14 @@ func (w *heartbeatWatch) next() bool {
 	return true
 }
 
-// silent reports whether the client has sent nothing since the last check. turn is session.reads.
+// silent reports whether the client has sent nothing since the last check, given the session's current read counter.
+// That is only certain if one socket read has been blocked the whole time. While the read goroutine is busy with a
+// request, data from the client may be waiting in the socket.
 func (w *heartbeatWatch) silent(turn uint64) bool {
 	return turn == w.seen && turn%2 == 1 && !w.server.node.Paused()
 }
 
-// ask sends a heartbeat request. It returns false if the session has ended.
+// ask sends a heartbeat request. If the request cannot be queued, it closes the session and returns false.
 func (w *heartbeatWatch) ask() bool {
 	w.asked++
 	err := w.out.sendUrgent(messages.HeartbeatRequest, heartbeatID(w.asked))
@@ -81,8 +85,9 @@ func (w *heartbeatWatch) ask() bool {
 	return err == nil
 }
 
-// check is what versions up to 5.0 do: a check follows 2 seconds after the one before, or one second after a request.
-// So a request follows 2 to 4 seconds after the last byte, and 3 seconds after one that got its reply.
+// check runs the heartbeat loop of EventStoreDB 5.0 and earlier. Checks are 2 seconds apart, but only 1 second after a
+// heartbeat request. A client therefore gets a request 2 to 4 seconds after its last byte, and then every 3 seconds as
+// long as it only answers heartbeats.
 func (w *heartbeatWatch) check() {
 	waiting := false
 	for w.next() {
@@ -103,14 +108,16 @@ func (w *heartbeatWatch) check() {
 	}
 }
 
-// checkRegularly is what versions from 20.6 on do: the checks are always 2 seconds apart. So a request follows 4
-// seconds after one that got its reply. A client that sends also gets a request if the server had nothing to send since
-// the last check. It need not reply to this one.
+// checkRegularly runs the heartbeat loop of EventStoreDB 20.6 and later. Checks are always 2 seconds apart, so a client
+// that only answers heartbeats gets a request every 4 seconds.
 func (w *heartbeatWatch) checkRegularly() {
-	var written uint64 // session.writes at the last check
+	var written uint64 // is the session's write counter at the last check
 	for w.next() {
 		turn, sent := w.reads.Load(), w.writes.Load()
 		silent := w.silent(turn)
+
+		// An active client also gets a heartbeat request if we have sent it nothing since the last check. It does not
+		// have to answer that request.
 		if (silent || sent == written) && !w.ask() {
 			return
 		}
@@ -119,6 +126,7 @@ func (w *heartbeatWatch) checkRegularly() {
 			w.timer.Reset(heartbeatInterval)
 			continue
 		}
+
 		w.timer.Reset(heartbeatTimeout)
 		if !w.next() {
 			return
@@ -131,7 +139,7 @@ func (w *heartbeatWatch) checkRegularly() {
 	}
 }
 
-// heartbeatID returns the id of the n-th heartbeat request. It only has to differ from zero.
+// heartbeatID returns the correlation ID for the nth heartbeat request. Any nonzero ID would do.
 func heartbeatID(n uint64) messages.ID {
 	var id messages.ID
 	binary.BigEndian.PutUint64(id[8:], n)

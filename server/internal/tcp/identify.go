@@ -10,32 +10,35 @@ import (
 	"github.com/goeventstore/eventstore/server/internal/core"
 )
 
-// identify serves IdentifyClient. Invalid requests get no reply, and neither does any request after an unknown
-// version. Only the low byte of the version counts.
+// identify handles IdentifyClient, in which a client announces its protocol version and connection name. The request
+// gets no reply if it is invalid or if the client has already announced an unknown version.
 func (c *session) identify(f *messages.Frame) {
 	var m pb.IdentifyClient
 	if c.unknownVersion() || !c.decode(&identifyShape, f, &m) {
 		return
 	}
-	version := byte(m.GetVersion())
+
+	version := byte(m.GetVersion()) // only the low byte is significant
 	c.version.Store(uint32(version))
 	c.name = dotnet.DecodeUTF8(m.GetConnectionName())
+
 	c.log.LogAttrs(context.Background(), slog.LevelDebug, "client identified",
 		slog.Int("version", int(version)), slog.String("connection_name", m.GetConnectionName()))
 	c.sendText(messages.ClientIdentified, f.ID, "")
 }
 
-// unknownVersion reports whether the client has named an unknown version. All its requests are bad requests then.
+// unknownVersion reports whether the client announced an unsupported protocol version, which makes its requests fail.
 func (c *session) unknownVersion() bool { return c.version.Load() > 1 }
 
-// numbers32 reports whether the client has 32-bit event numbers. These are clients that did not identify themselves, or
-// did so with version 0, which the newest versions of the server ignore.
+// numbers32 reports whether this client must be sent 32-bit event numbers. That is the case if the imitated server has
+// no others. Before 22.6, it is also the case if the client announced protocol version 0 or no version at all.
 func (c *session) numbers32() bool {
 	d := c.server.dialect
 	return d.Numbers32 || c.version.Load() == 0 && d.Generation < core.Generation226
 }
 
-// numberForClient returns an event number in the size that the client knows.
+// numberForClient converts the event number that marks a deleted stream to its 32-bit form if the client needs that.
+// Other numbers are returned unchanged.
 func (c *session) numberForClient(n int64) int64 { return deletedNumberFor(n, c.numbers32()) }
 
 func deletedNumberFor(n int64, narrow bool) int64 {

@@ -10,7 +10,7 @@ import (
 	"github.com/goeventstore/eventstore/messages/pb"
 )
 
-// answerKinds has the messages in which some versions leave out zeros.
+// answerKinds maps each reply command to its protobuf type, so that its zero-valued fields can be stripped.
 var answerKinds = map[messages.Command]proto.Message{
 	messages.WriteEventsCompleted:                      &pb.WriteEventsCompleted{},
 	messages.TransactionStartCompleted:                 &pb.TransactionStartCompleted{},
@@ -33,12 +33,13 @@ var answerKinds = map[messages.Command]proto.Message{
 	messages.CreatePersistentSubscriptionCompleted:     &pb.CreatePersistentSubscriptionCompleted{},
 	messages.UpdatePersistentSubscriptionCompleted:     &pb.UpdatePersistentSubscriptionCompleted{},
 	messages.DeletePersistentSubscriptionCompleted:     &pb.DeletePersistentSubscriptionCompleted{},
-	messages.ScavengeDatabaseCompleted:                 &pb.ScavengeDatabaseCompleted{}, // the other kind of reply has compatible fields
-	messages.NotHandled:                                &pb.NotHandled{},
+	// Newer versions send ScavengeDatabaseResponse under this command, but its fields are compatible.
+	messages.ScavengeDatabaseCompleted: &pb.ScavengeDatabaseCompleted{},
+	messages.NotHandled:                &pb.NotHandled{},
 }
 
-// withoutZeros returns frames without the fields whose value is zero. It decodes finished frames and encodes them
-// again, so that other versions have no cost.
+// withoutZeros returns a copy of the frames with their zero-valued fields removed, as some EventStoreDB versions send
+// them. Re-encoding finished frames keeps this work off the code path for all other versions.
 func withoutZeros(frames []byte) []byte {
 	out := make([]byte, 0, len(frames))
 	for len(frames) > 0 {
@@ -55,19 +56,22 @@ func appendWithoutZeros(b, frame []byte) []byte {
 	if err != nil || kind == nil {
 		return append(b, frame...)
 	}
+
 	m := kind.ProtoReflect().New()
 	if (proto.UnmarshalOptions{AllowPartial: true}).Unmarshal(f.Body, m.Interface()) != nil {
 		return append(b, frame...)
 	}
 	clearZeros(m)
+
 	start := len(b)
 	b = messages.AppendFrameStart(b, f.Command, f.ID, nil)
-	b, _ = proto.MarshalOptions{AllowPartial: true, Deterministic: true}.MarshalAppend(b, m.Interface()) // it was decoded from bytes before
+	// Marshaling cannot fail, because the message was just unmarshaled.
+	b, _ = proto.MarshalOptions{AllowPartial: true, Deterministic: true}.MarshalAppend(b, m.Interface())
 	setLength(b[start:])
 	return b
 }
 
-// clearZeros clears the fields that have their default value. Nested messages stay, even if they are empty.
+// clearZeros recursively clears the fields of m that have their default value. Nested messages are kept even if empty.
 func clearZeros(m protoreflect.Message) {
 	m.Range(func(field protoreflect.FieldDescriptor, value protoreflect.Value) bool {
 		switch {

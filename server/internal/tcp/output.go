@@ -12,51 +12,52 @@ import (
 	"github.com/goeventstore/eventstore/server/internal/core"
 )
 
-// What may wait to be sent when a further frame is due. Beyond that the connection is closed, as on a real server.
+// These constants limit the output queued for a slow client. Like EventStoreDB, we close the connection if a limit is
+// already exceeded when another frame is to be sent.
 const (
 	maxPendingBytes  = 10 << 20
 	maxPendingFrames = 50_000
-	// maxPendingBytesOf3 only protects this server's memory. Versions before 4.1 count frames alone.
+	// maxPendingBytesOf3 protects our memory when imitating versions before 4.1, which limit only the frame count.
 	maxPendingBytesOf3 = 512 << 20
-	// sendPiece is how many bytes stop counting as pending at a time.
+	// sendPiece is the size of the pieces in which large output is written, so that the pending count falls gradually.
 	sendPiece = 256 << 10
 )
 
 const (
-	chunkSize = 32 << 10 // small frames are gathered in chunks of this size
-	maxFree   = 4        // chunks kept for reuse
-	maxPages  = 2 << 20  // bytes of page buffers kept for reuse
-	maxPage   = 1 << 20  // the largest page buffer that is kept
-	lastWrite = time.Second
+	chunkSize = 32 << 10    // size of the buffers into which small frames are packed
+	maxFree   = 4           // maximum number of small-frame buffers kept for reuse
+	maxPages  = 2 << 20     // maximum total bytes of page buffers kept for reuse
+	maxPage   = 1 << 20     // maximum size of a single page buffer kept for reuse
+	lastWrite = time.Second // timeout for the final write before a connection is closed
 )
 
 var errSlowReader = errors.New("the client is not reading its replies")
 
-// output is the data that waits for the socket. Everybody may add to it; only the session's write goroutine takes from
-// it. The lock is never held while the socket is used, so nobody waits for a slow client.
+// output queues the data to be sent on a connection. Any goroutine may add to it, and only the session's write
+// goroutine drains it. The mutex is never held during socket I/O, so a slow client cannot block other goroutines.
 type output struct {
-	// wake tells the write goroutine that there is something to write. It has room for one value. Senders do not block,
-	// and nobody closes it.
+	// wake signals the write goroutine that there is data to send. It buffers one signal, senders never block, and it
+	// is never closed.
 	wake chan struct{}
-	// room tells the read goroutine that the session has replies, and so room in its share of the writer. It is used
-	// like wake.
+	// room wakes the read goroutine when part of the session's write quota is released. It buffers one signal, senders
+	// never block, and it is never closed.
 	room chan struct{}
 
 	maxBytes int
-	unsent   atomic.Int64 // the bytes of the current batch that the socket has not been given yet
+	unsent   atomic.Int64 // counts the bytes of the current batch not yet passed to the socket
 
 	mu          sync.Mutex
-	urgent      []byte   // heartbeats, which are written before everything else
-	chunks      [][]byte // complete frames, in their order
-	open        bool     // small frames may be added to the last chunk
+	urgent      []byte   // holds heartbeat frames, which are written before everything else
+	chunks      [][]byte // holds complete frames in the order in which they are sent
+	open        bool     // is true if more frames may be appended to the last chunk
 	free        [][]byte
-	pages       [][]byte // empty buffers for pages
-	kept        int      // the size of pages in bytes
-	bytes       int      // the size of urgent and chunks, without what is being written
-	frames      int      // the number of frames in them
-	endCause    error    // the session ends with it when everything is written; no frames are added any more
-	eventsFirst bool     // whether events were written before replies when there were both
-	confirmed   bool     // chunks has the confirmation of a subscription
+	pages       [][]byte // holds empty buffers for reuse by read replies
+	kept        int      // is the total capacity of the reusable page buffers
+	bytes       int      // counts the queued bytes, excluding the batch being written
+	frames      int      // counts the queued frames, excluding the batch being written
+	endCause    error    // if set, new frames are discarded and the session closes once the queue is written
+	eventsFirst bool     // alternates to decide whether events or replies are written first
+	confirmed   bool     // is true while a subscription confirmation is queued
 	dirty       dirtyQueue
 	share       share
 }
@@ -69,7 +70,7 @@ func newOutput(generation core.Generation) *output {
 	return o
 }
 
-// send queues a copy of a frame. It fails if the client has left too much unread.
+// send queues a copy of a frame. It fails if the client is so slow that too much output is already queued.
 func (o *output) send(frame []byte) error {
 	o.mu.Lock()
 	err := o.add(frame)
@@ -78,7 +79,7 @@ func (o *output) send(frame []byte) error {
 	return err
 }
 
-// sendOwned queues a frame without copying it. The caller must not use it any more.
+// sendOwned queues a frame without copying it. The caller must not use the slice afterward.
 func (o *output) sendOwned(frame []byte) error {
 	o.mu.Lock()
 	err := o.addPending(len(frame))
@@ -87,14 +88,17 @@ func (o *output) sendOwned(frame []byte) error {
 		o.open = false
 	}
 	o.mu.Unlock()
+
 	core.Signal(o.wake)
 	return err
 }
 
-// newPage returns an empty buffer for a frame that may be large. It goes back with sendOwned or returnPage.
+// newPage returns an empty buffer for a page of events, reusing an old buffer if possible. The caller must pass it to
+// sendOwned or returnPage.
 func (o *output) newPage() []byte {
 	o.mu.Lock()
 	defer o.mu.Unlock()
+
 	n := len(o.pages)
 	if n == 0 {
 		return make([]byte, 0, 2*chunkSize)
@@ -105,14 +109,14 @@ func (o *output) newPage() []byte {
 	return b
 }
 
-// returnPage takes back a buffer of newPage that was not sent.
+// returnPage releases a page buffer for reuse.
 func (o *output) returnPage(b []byte) {
 	o.mu.Lock()
 	o.recycle(b)
 	o.mu.Unlock()
 }
 
-// recycle keeps a buffer for reuse. The caller has the lock.
+// recycle keeps a buffer for reuse, unless it has the wrong size or enough are already kept. The caller holds o.mu.
 func (o *output) recycle(b []byte) {
 	switch {
 	case cap(b) == chunkSize && len(o.free) < maxFree:
@@ -123,22 +127,23 @@ func (o *output) recycle(b []byte) {
 	}
 }
 
-// sendUrgent queues a frame without a body before all others.
+// sendUrgent queues a heartbeat frame, which has no body, ahead of all ordinary output.
 func (o *output) sendUrgent(command messages.Command, id messages.ID) error {
 	o.mu.Lock()
 	err := o.addPending(0)
 	if err == nil && o.endCause == nil {
 		start := len(o.urgent)
 		o.urgent = messages.AppendFrameStart(o.urgent, command, id, nil)
-		o.urgent, _ = messages.EndFrame(o.urgent, start) // a frame without a body cannot fail
+		o.urgent, _ = messages.EndFrame(o.urgent, start) // an empty frame cannot be too large
 		o.bytes += len(o.urgent) - start
 	}
 	o.mu.Unlock()
+
 	core.Signal(o.wake)
 	return err
 }
 
-// finish queues the last frame. The session ends with cause when it is written.
+// finish queues the connection's final frame. Once that frame is written, the session closes with the given cause.
 func (o *output) finish(frame []byte, cause error) {
 	o.mu.Lock()
 	_ = o.add(frame)
@@ -149,11 +154,12 @@ func (o *output) finish(frame []byte, cause error) {
 	core.Signal(o.wake)
 }
 
-// add copies a frame into the last chunk, or into a new one. The caller has the lock.
+// add copies a frame to the end of the output queue. The caller holds o.mu.
 func (o *output) add(frame []byte) error {
 	if err := o.addPending(len(frame)); err != nil || o.endCause != nil {
 		return err
 	}
+
 	last := len(o.chunks) - 1
 	if !o.open || len(o.chunks[last])+len(frame) > cap(o.chunks[last]) {
 		o.chunks = append(o.chunks, o.newChunk(len(frame)))
@@ -164,8 +170,8 @@ func (o *output) add(frame []byte) error {
 	return nil
 }
 
-// addPending adds a frame to the pending ones, unless there are too many. As on a real server, the frame itself may
-// have any size. The caller has the lock.
+// addPending counts a new frame against the limits on queued output, and fails if they are already exceeded. As in
+// EventStoreDB, the new frame itself may have any size. The caller holds o.mu.
 func (o *output) addPending(size int) error {
 	if o.bytes+int(o.unsent.Load()) > o.maxBytes || o.frames > maxPendingFrames {
 		return errSlowReader
@@ -175,7 +181,7 @@ func (o *output) addPending(size int) error {
 	return nil
 }
 
-// newChunk returns an empty chunk with room for size bytes. The caller has the lock.
+// newChunk returns an empty buffer with a capacity of at least size bytes. The caller holds o.mu.
 func (o *output) newChunk(size int) []byte {
 	if n := len(o.free); n > 0 && size <= chunkSize {
 		c := o.free[n-1]
@@ -185,22 +191,25 @@ func (o *output) newChunk(size int) []byte {
 	return make([]byte, 0, max(size, chunkSize))
 }
 
-// batch is what the write goroutine writes at once.
+// batch holds the output that the write goroutine sends to the socket in one pass.
 type batch struct {
 	urgent      []byte
 	chunks      [][]byte
-	events      []byte      // frames of subscriptions, which do not count as pending: deliverLimit bounds them
-	eventsFirst bool        // the events are written before the chunks
-	buffers     net.Buffers // everything above
-	rest        net.Buffers // the part that is not written yet
-	dirty       int         // how many subscriptions were in the queue; the confirmation of a later one may not be in chunks
-	endCause    error
+	events      []byte      // holds subscription frames, which bypass the queue and its limits
+	eventsFirst bool        // is true if subscription events are written before replies
+	buffers     net.Buffers // lists all data of the batch in the order in which it is written
+	rest        net.Buffers // is the data that has not been written yet
+	// dirty is the number of subscriptions that were queued when the batch was taken. Subscriptions queued later must
+	// wait for the next batch, because their confirmation may not be in this batch.
+	dirty    int
+	endCause error
 }
 
-// takeBatch moves everything that waits into b, and reports whether there was anything.
+// takeBatch moves all queued output into b and reports whether there is anything to do.
 func (o *output) takeBatch(b *batch) bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()
+
 	b.urgent, o.urgent = o.urgent, b.urgent[:0]
 	b.chunks, o.chunks = o.chunks, b.chunks[:0]
 	b.dirty = o.dirty.length
@@ -209,13 +218,14 @@ func (o *output) takeBatch(b *batch) bool {
 	o.open = false
 	confirmed := o.confirmed
 	o.confirmed = false
-	// On a real server an event may arrive before or after the reply to its write. Here both orders take turns, so
-	// that clients do not come to rely on one of them. The confirmation of a subscription is always written before its
-	// events.
+
+	// EventStoreDB may deliver an event before or after the reply to the write that created it. We alternate between
+	// the two orders, so that clients cannot rely on either.
 	if b.dirty > 0 && len(b.chunks) > 0 && !confirmed {
 		o.eventsFirst = !o.eventsFirst
 	}
-	b.eventsFirst = o.eventsFirst && !confirmed
+	b.eventsFirst = o.eventsFirst && !confirmed // a subscription's confirmation must precede its events
+
 	return len(b.urgent) > 0 || len(b.chunks) > 0 || b.dirty > 0 || b.endCause != nil
 }
 
@@ -229,7 +239,7 @@ func (o *output) recycleBatch(b *batch) {
 	}
 }
 
-// writeLoop writes what waits until the session ends.
+// writeLoop writes queued output to the socket until the session closes.
 func (c *session) writeLoop() {
 	var b batch
 	for {
@@ -238,7 +248,8 @@ func (c *session) writeLoop() {
 		case <-c.stop:
 			return
 		}
-		// More data often follows at once, such as the replies to a burst of requests.
+
+		// Yield first, so that output that follows right away, such as a burst of replies, shares one write.
 		runtime.Gosched()
 		for c.out.takeBatch(&b) {
 			if !c.writeBatch(&b) {
@@ -248,7 +259,7 @@ func (c *session) writeLoop() {
 	}
 }
 
-// writeBatch writes a batch and the events of its subscriptions, and reports whether the session goes on.
+// writeBatch adds pending subscription events to a batch and writes it. It returns false if the session has closed.
 func (c *session) writeBatch(b *batch) bool {
 	if b.dirty > 0 {
 		b.events = b.events[:0]
@@ -257,16 +268,19 @@ func (c *session) writeBatch(b *batch) bool {
 			return false
 		}
 	}
+
 	if b.endCause != nil {
 		_ = c.conn.SetWriteDeadline(time.Now().Add(lastWrite))
 	}
 	err := c.write(b)
+
 	c.out.recycleBatch(b)
 	if cap(b.events) > 4*deliverLimit {
-		b.events = nil // do not keep the memory of a large event
+		b.events = nil // release a buffer that a large event has inflated
 	} else {
 		b.events = b.events[:0]
 	}
+
 	switch {
 	case b.endCause != nil:
 		c.end(b.endCause)
@@ -290,6 +304,7 @@ func (c *session) write(b *batch) error {
 	if len(b.events) > 0 && !b.eventsFirst {
 		buffers = append(buffers, b.events)
 	}
+
 	if c.server.dialect.OmitZeros {
 		for i := range buffers {
 			buffers[i] = withoutZeros(buffers[i])
@@ -299,12 +314,14 @@ func (c *session) write(b *batch) error {
 	if len(buffers) == 0 {
 		return nil
 	}
+
 	c.writes.Add(1)
 	defer clear(buffers)
 	size := 0
 	for _, buffer := range buffers {
 		size += len(buffer)
 	}
+
 	if size > sendPiece || len(buffers) == 1 {
 		return c.writeInPieces(buffers, size)
 	}
@@ -313,15 +330,18 @@ func (c *session) write(b *batch) error {
 	return err
 }
 
-// writeInPieces writes buffers of this total size. A piece stops counting as pending before it is written, because a client may
-// have read it and asked for more before the write returns. In 4.1, a frame of any size is one piece.
+// writeInPieces writes buffers to the socket piece by piece, and keeps the count of unsent bytes up to date. The size
+// argument is their total length.
 func (c *session) writeInPieces(buffers net.Buffers, size int) error {
 	for _, rest := range buffers {
 		for len(rest) > 0 {
 			n := len(rest)
-			if c.server.dialect.Generation > core.Generation41 {
+			if c.server.dialect.Generation > core.Generation41 { // up to 4.1, a frame of any size is one piece
 				n = min(n, sendPiece)
 			}
+
+			// Lower the count before writing. The client may read the piece and request more before Write returns, and
+			// must not be mistaken for a slow reader.
 			size -= n
 			c.out.unsent.Store(int64(size))
 			if _, err := c.conn.Write(rest[:n]); err != nil {

@@ -9,14 +9,14 @@ import (
 	"github.com/goeventstore/eventstore/server/internal/core"
 )
 
-// readAs returns a reader of the log for a user of this session.
+// readAs returns a log reader that has the permissions of user u and encodes event numbers for this client.
 func (c *session) readAs(u *access.User) core.Reader {
 	r := c.server.node.Reader(u)
 	r.Log, r.Numbers32 = c.log, c.numbers32()
 	return r
 }
 
-// readEvent serves ReadEvent.
+// readEvent handles a request to read a single event.
 func (c *session) readEvent(f *messages.Frame, u *access.User) error {
 	var m messages.EventRead
 	ok := readEventShape.fits(f.Body, c.lenient()) && m.Decode(f.Body, &c.names) == nil
@@ -25,6 +25,7 @@ func (c *session) readEvent(f *messages.Frame, u *access.User) error {
 		return nil
 	}
 	m.Stream = dotnet.DecodeUTF8(m.Stream)
+
 	r := c.readAs(u)
 	result, event, text := r.ReadEvent(&m)
 	b := messages.AppendFrameStart(c.scratch[:0], messages.ReadEventCompleted, f.ID, nil)
@@ -32,7 +33,7 @@ func (c *session) readEvent(f *messages.Frame, u *access.User) error {
 	return nil
 }
 
-// readStream serves ReadStreamEventsForward and ReadStreamEventsBackward.
+// readStream handles a request to read a page of a stream, in either direction.
 func (c *session) readStream(f *messages.Frame, u *access.User) error {
 	m := messages.StreamRead{Backward: f.Command == messages.ReadStreamEventsBackward}
 	ok := readStreamShape.fits(f.Body, c.lenient()) && m.Decode(f.Body, &c.names) == nil
@@ -41,10 +42,12 @@ func (c *session) readStream(f *messages.Frame, u *access.User) error {
 		return nil
 	}
 	m.Stream = dotnet.DecodeUTF8(m.Stream)
+
 	answer := messages.ReadStreamEventsForwardCompleted
 	if m.Backward {
 		answer = messages.ReadStreamEventsBackwardCompleted
 	}
+
 	r := c.readAs(u)
 	p, b := r.AppendStreamPage(messages.AppendFrameStart(c.out.newPage(), answer, f.ID, nil), &m)
 	p.Last = c.numberForClient(p.Last)
@@ -54,7 +57,7 @@ func (c *session) readStream(f *messages.Frame, u *access.User) error {
 	return c.sendPage(p.AppendTo(b))
 }
 
-// readAll serves ReadAllEventsForward and ReadAllEventsBackward.
+// readAll handles a request to read a page of $all, in either direction.
 func (c *session) readAll(f *messages.Frame, u *access.User) error {
 	m := messages.AllRead{Backward: f.Command == messages.ReadAllEventsBackward}
 	if ok := readAllShape.fits(f.Body, c.lenient()) && m.Decode(f.Body) == nil; !ok {
@@ -64,7 +67,7 @@ func (c *session) readAll(f *messages.Frame, u *access.User) error {
 	return c.sendAllPage(f, u, &m)
 }
 
-// sendAllPage replies to a read of all streams without a filter.
+// sendAllPage reads an unfiltered page of $all and sends it to the client.
 func (c *session) sendAllPage(f *messages.Frame, u *access.User, m *messages.AllRead) error {
 	answer := messages.ReadAllEventsForwardCompleted
 	if m.Backward {
@@ -74,21 +77,22 @@ func (c *session) sendAllPage(f *messages.Frame, u *access.User, m *messages.All
 	return c.sendPage(r.AppendAllPage(messages.AppendFrameStart(c.out.newPage(), answer, f.ID, nil), m, nil))
 }
 
-// sendPage queues the page in b. Small pages are copied, like other replies, and large ones are not. A page that is
-// larger than a frame is sent too, as on a real server. The client closes the connection then, and can tell the reason
-// from the header.
+// sendPage queues the reply to a read and takes ownership of b. Like EventStoreDB, it sends the reply even if it
+// exceeds the maximum frame size. The client then sees the oversized length in the header and disconnects.
 func (c *session) sendPage(b []byte) error {
 	setLength(b)
 	if len(b) > chunkSize {
 		return c.out.sendOwned(b)
 	}
+
+	// A small page is copied, so its buffer can be reused right away.
 	err := c.out.send(b)
 	c.out.returnPage(b)
 	return err
 }
 
-// lengthSize is the size of the length in front of a frame.
+// lengthSize is the size in bytes of the length prefix of a frame.
 const lengthSize = 4
 
-// setLength completes a frame. Unlike messages.EndFrame it accepts any size.
+// setLength fills in the length prefix of a frame. It does not enforce the maximum frame size.
 func setLength(frame []byte) { binary.LittleEndian.PutUint32(frame, uint32(len(frame)-lengthSize)) }

@@ -8,14 +8,14 @@ import (
 	"github.com/goeventstore/eventstore/server/internal/core"
 )
 
-// replies gathers replies to one session, because most requests in a batch come from the same one. All sessions of the
-// server share it: only the writer's goroutine uses it, and flushes it before it replies to another session.
+// replies batches consecutive replies from the log writer to one session, since most requests in a commit come from the
+// same session. All sessions can share it, because only the log writer uses it and flushes it between sessions.
 type replies struct {
 	frames         []byte
 	requests, size int
 }
 
-// maxReplies is how many bytes of replies are queued together.
+// maxReplies is the size in bytes above which batched replies are flushed to the session.
 const maxReplies = chunkSize / 2
 
 // Reply implements core.Requester.
@@ -24,11 +24,13 @@ func (c *session) Reply(o *core.Origin, done *core.Outcome) {
 	if len(gathered.frames) > maxReplies {
 		c.Flush()
 	}
+
 	start := len(gathered.frames)
 	frames, err := messages.EndFrame(c.appendReply(gathered.frames, o, done), start)
 	if err != nil {
 		c.end(err)
 	}
+
 	gathered.frames = frames
 	gathered.requests++
 	gathered.size += o.Size
@@ -46,14 +48,14 @@ func (c *session) Flush() {
 // BodyReleased implements core.Requester.
 func (c *session) BodyReleased(size int) { c.out.releaseBytes(size) }
 
-// denyWrite replies to a write without the necessary permission, and releases the request.
+// denyWrite replies to a write with "access denied" and releases the request.
 func (c *session) denyWrite(r *core.Request) {
 	r.Answer = core.RefusedWrite(messages.AccessDenied, -1)
 	c.send(c.appendReply(c.scratch[:0], &r.Origin, &r.Outcome))
 	c.server.node.Release(r)
 }
 
-// appendReply appends the reply as a frame that EndFrame completes.
+// appendReply appends the reply frame for a request that the log writer handles. The caller must fill in its length.
 func (c *session) appendReply(b []byte, o *core.Origin, done *core.Outcome) []byte {
 	if done.Refusal != "" {
 		return append(messages.AppendFrameStart(b, messages.BadRequest, o.ID, nil), done.Refusal...)
@@ -63,6 +65,7 @@ func (c *session) appendReply(b []byte, o *core.Origin, done *core.Outcome) []by
 		b, _ = messages.Of(messages.NotHandled, &pb.NotHandled{Reason: pb.NotHandled_NotReady.Enum()}).AppendTo(b)
 		return b
 	}
+
 	d := c.server.dialect
 	d.AdaptWriteAnswer(&done.Answer)
 	switch o.Command {
@@ -81,8 +84,8 @@ func (c *session) appendReply(b []byte, o *core.Origin, done *core.Outcome) []by
 	return b
 }
 
-// appendDeleteCompleted appends the reply to a delete. The positions of a failed one are -1. Newer versions add the
-// current version of the stream.
+// appendDeleteCompleted appends the body of a DeleteStreamCompleted reply. A failed delete reports position -1. If
+// current is true, the reply includes the stream's current version, as it does from 21.10 on.
 func appendDeleteCompleted(b []byte, a *messages.AppendCompleted, current bool) ([]byte, error) {
 	position := a.Commit
 	m := pb.DeleteStreamCompleted{Result: a.Result.Enum()}
@@ -94,10 +97,11 @@ func appendDeleteCompleted(b []byte, a *messages.AppendCompleted, current bool) 
 	if current {
 		m.CurrentVersion = &a.CurrentVersion
 	}
+
 	return messages.Of(messages.DeleteStreamCompleted, &m).AppendTo(b)
 }
 
-// appendTransactionReply appends the reply to a request about a transaction.
+// appendTransactionReply appends the reply to a transaction start, write or commit.
 func appendTransactionReply(b []byte, o *core.Origin, done *core.Outcome) []byte {
 	a := &done.Answer
 	var m proto.Message
@@ -105,6 +109,7 @@ func appendTransactionReply(b []byte, o *core.Origin, done *core.Outcome) []byte
 	if a.Result != messages.Success {
 		text = &a.Message
 	}
+
 	switch o.Command {
 	case messages.TransactionStart:
 		m = &pb.TransactionStartCompleted{TransactionId: &done.Transaction, Result: &a.Result, Message: text}
@@ -120,6 +125,7 @@ func appendTransactionReply(b []byte, o *core.Origin, done *core.Outcome) []byte
 			FirstEventNumber: &a.First, LastEventNumber: &a.Last, PreparePosition: &position, CommitPosition: &position,
 		}
 	}
+
 	b = messages.AppendFrameStart(b, o.Command+1, o.ID, nil)
 	b, _ = messages.Of(o.Command+1, m).AppendTo(b)
 	return b

@@ -20,28 +20,28 @@ type Server struct {
 	groups  *groupservice.Service
 	dialect *core.Rules
 	log     *slog.Logger
-	refuse  func(f *messages.Frame) *pb.NotHandled // see Config
+	refuse  func(f *messages.Frame) *pb.NotHandled // is Config.Refuse; nil without a cluster
 
 	subscriptions registry
-	replies       replies        // only the writer's goroutine uses it
-	running       sync.WaitGroup // the accept loops and the sessions
+	replies       replies        // is used only by the goroutine that writes the log
+	running       sync.WaitGroup // tracks the accept loops and the sessions
 
 	mu       sync.Mutex
 	sessions map[*session]struct{}
 	closed   bool
 
-	full throttle.Counter // too many connections
+	full throttle.Counter // limits how often "too many connections" is logged
 }
 
-// Config says what a Server serves.
+// Config holds the dependencies of a Server.
 type Config struct {
 	Node    *core.Node
 	Users   *users.Service
 	Groups  *groupservice.Service
 	Dialect *core.Rules
 	Log     *slog.Logger
-	// Refuse returns the reply to a request that this node of a cluster does not serve, and nil if it does. Refuse is
-	// nil without a cluster.
+	// Refuse lets a cluster node reject a request, for example because it is not the leader. It returns the reply to
+	// send, or nil to serve the request. Leave it nil without a cluster.
 	Refuse func(f *messages.Frame) *pb.NotHandled
 }
 
@@ -59,7 +59,7 @@ func (s *Server) Committed(streams []string) { s.subscriptions.committed(streams
 // Serve accepts connections in a new goroutine, until the listener is closed.
 func (s *Server) Serve(l net.Listener) { s.running.Go(func() { s.accept(l) }) }
 
-// Close ends all connections and waits for their goroutines. The listeners have to be closed before.
+// Close closes all connections and waits for their goroutines. The caller must close the listeners first.
 func (s *Server) Close() {
 	s.mu.Lock()
 	s.closed = true
@@ -68,13 +68,14 @@ func (s *Server) Close() {
 		open = append(open, c)
 	}
 	s.mu.Unlock()
+
 	for _, c := range open {
 		c.end(core.ErrClosed)
 	}
 	s.running.Wait()
 }
 
-// accept accepts connections until the listener is closed or the server ends.
+// accept accepts connections until the listener is closed or the server shuts down.
 func (s *Server) accept(l net.Listener) {
 	for {
 		conn, err := s.node.Accept(l)
@@ -85,14 +86,13 @@ func (s *Server) accept(l net.Listener) {
 	}
 }
 
-// removeSession removes an ended session.
 func (s *Server) removeSession(c *session) {
 	s.mu.Lock()
 	delete(s.sessions, c)
 	s.mu.Unlock()
 }
 
-// Connection has the statistics of a connection.
+// Connection holds the addresses and statistics of a client connection.
 type Connection struct {
 	Remote, Local string
 	Received      int64 // bytes
@@ -109,5 +109,5 @@ func (s *Server) Connections() []Connection {
 	return all
 }
 
-// DropSubscriptions ends all subscriptions and tells the clients.
+// DropSubscriptions drops all subscriptions and notifies their clients.
 func (s *Server) DropSubscriptions() { s.subscriptions.dropAll() }

@@ -18,8 +18,8 @@ import (
 	"github.com/goeventstore/eventstore/server/internal/core"
 )
 
-// session is a connection. One goroutine reads requests and serves them, one writes, and one watches the heartbeats.
-// All three end with the socket. The first error is reported as the cause.
+// session serves one client connection. It runs three goroutines: one reads and handles requests, one writes to the
+// socket, and one monitors heartbeats. All three exit when the socket is closed.
 type session struct {
 	server *Server
 	conn   net.Conn
@@ -27,41 +27,44 @@ type session struct {
 	log    *slog.Logger
 
 	out      *output
-	received atomic.Int64  // bytes
-	reads    atomic.Uint64 // goes up when the read goroutine begins or ends a read: it is odd during a read
-	writes   atomic.Uint64 // to the socket
-	gotFrame atomic.Bool   // a complete frame was received
-	requests atomic.Uint64 // that were received, without heartbeats
-	follows  atomic.Bool   // there was a subscription
-	// idleSince is about when the last request came, in nanoseconds since 1970. The heartbeat goroutine sets it.
+	received atomic.Int64  // counts the bytes read from the socket
+	reads    atomic.Uint64 // is incremented before and after each socket read, so it is odd during a read
+	writes   atomic.Uint64 // counts the batches written to the socket
+	gotFrame atomic.Bool   // is set once the client has sent a complete frame
+	requests atomic.Uint64 // counts the requests received, excluding heartbeats
+	follows  atomic.Bool   // is set once the client has asked for a subscription
+	// idleSince is the approximate time of the last request, in Unix nanoseconds. The heartbeat goroutine updates it.
 	idleSince atomic.Int64
-	version   atomic.Uint32 // of IdentifyClient: 0 has 32-bit event numbers, 1 has 64-bit ones, others are unknown
-	name      string        // of IdentifyClient. Only the goroutine that serves requests uses it
+	// version is the protocol version that the client sent: 0 means 32-bit event numbers, and 1 means 64-bit.
+	version atomic.Uint32
+	name    string // is the connection name that the client sent; only the read goroutine uses it
 
-	cause   atomic.Pointer[error]
-	stop    chan struct{}  // closed by end
-	running sync.WaitGroup // the write and heartbeat goroutines
+	cause   atomic.Pointer[error] // holds the first error that closed the connection
+	stop    chan struct{}         // is closed when the connection is closed
+	running sync.WaitGroup        // tracks the write and heartbeat goroutines
 
 	// Only the read goroutine uses the fields below.
-	spare    bool // the server had too many connections when this one began
+	spare    bool // is true if the connection exceeds the connection limit
 	reader   *messages.Reader
-	frame    messages.Frame // the current one
+	frame    messages.Frame // is the request being handled
 	names    messages.Names
-	scratch  []byte      // a buffer for small replies
-	ids      []uuid.UUID // of the current ack
+	scratch  []byte      // is a reusable buffer for encoding small replies
+	ids      []uuid.UUID // is a reusable buffer for the event IDs of an ack or nak
 	identity identity
 	granted  grant
-	// submitted are requests for the writer. They are handed over together when the read goroutine has served all
-	// frames that it has received, so that requests in one segment are decided together.
+	// submitted collects requests for the log writer until all frames received so far are handled. Passing them on
+	// together lets requests that arrived in one TCP segment be processed in one batch.
 	submitted []*core.Request
-	partner   waitingWrite                  // a timer uses it too
-	subs      map[messages.ID]*subscription // the latest one of each id, which the client can unsubscribe
-	replaced  []*subscription               // earlier ones with the same id, which deliver until the connection ends
+	partner   waitingWrite                  // is also used by a timer, and so has its own lock
+	subs      map[messages.ID]*subscription // holds the latest subscription for each correlation ID
+	// replaced holds subscriptions whose correlation ID the client has reused. The client can no longer unsubscribe
+	// them, so they deliver events until the connection closes.
+	replaced []*subscription
 }
 
 const (
 	readBuffer = 16 << 10
-	// maxScratch bounds the buffer that is kept for the next reply.
+	// maxScratch is the largest reply buffer that a session keeps for reuse.
 	maxScratch = 64 << 10
 )
 
@@ -74,21 +77,25 @@ func newSession(s *Server, conn net.Conn) *session {
 		stop:   make(chan struct{}),
 		subs:   make(map[messages.ID]*subscription),
 	}
+
 	c.idleSince.Store(time.Now().UnixNano())
 	c.log = s.log.With(slog.String("addr", c.addr))
 	c.reader = messages.NewReader((*countingReader)(c), readBuffer)
 	return c
 }
 
-// start starts the goroutines of the session.
+// start launches the session's goroutines. The read goroutine also cleans up after the connection closes.
 func (c *session) start() {
 	c.log.LogAttrs(context.Background(), slog.LevelInfo, "connection accepted")
 	c.running.Go(c.writeLoop)
 	c.running.Go(c.watchHeartbeats)
 	c.server.running.Go(func() {
 		c.readLoop()
+
+		// Writes that were already received are still processed.
 		c.wakeWriter()
 		c.endWait(c.partner.turn)
+
 		c.running.Wait()
 		c.unsubscribeAll()
 		c.server.removeSession(c)
@@ -96,7 +103,7 @@ func (c *session) start() {
 	})
 }
 
-// end closes the connection. The first call sets the cause. It does not wait.
+// end closes the connection without waiting for its goroutines. Only the cause from the first call is recorded.
 func (c *session) end(cause error) {
 	if c.cause.CompareAndSwap(nil, &cause) {
 		close(c.stop)
@@ -111,7 +118,7 @@ func (c *session) endCause() error {
 	return nil
 }
 
-// countingReader reads from the connection and counts the bytes.
+// countingReader wraps the socket to count the reads and the bytes received.
 type countingReader session
 
 func (r *countingReader) Read(b []byte) (int, error) {
@@ -127,17 +134,20 @@ func (c *session) readLoop() {
 		if len(c.submitted) > 0 && !c.reader.Ready() {
 			c.wakeWriter()
 		}
+
 		var err error
 		if c.frame, err = c.reader.Next(); err != nil {
 			c.endAfterReadError(err)
 			return
 		}
+
 		c.gotFrame.Store(true)
 		c.noteRequest(c.frame.Command)
 		if err := c.handle(&c.frame); err != nil {
 			c.endWithError(err)
 			return
 		}
+
 		if cap(c.scratch) > maxScratch {
 			c.scratch = nil
 		}
@@ -146,15 +156,15 @@ func (c *session) readLoop() {
 
 var errPeerClosed = errors.New("the client closed the connection")
 
-// errProtocol is an error of the client that ends the connection. The client gets it as a BadRequest first.
+// errProtocol is a client error that closes the connection. Its text is first sent to the client as a BadRequest.
 type errProtocol struct {
-	id   messages.ID // of the request, zero if there is none
+	id   messages.ID // is the correlation ID to reply with, or zero
 	text string
 }
 
 func (e errProtocol) Error() string { return e.text }
 
-// endAfterReadError ends the session for an error of the reader.
+// endAfterReadError closes the session after a failed read. An invalid frame is reported to the client first.
 func (c *session) endAfterReadError(err error) {
 	switch {
 	case errors.Is(err, messages.ErrMalformed), errors.Is(err, messages.ErrFrameTooLarge):
@@ -165,19 +175,20 @@ func (c *session) endAfterReadError(err error) {
 	c.endWithError(err)
 }
 
-// endWithError ends the session. A protocol error is sent to the client first.
+// endWithError closes the session. If err is a protocol error, the client receives it before the socket is closed.
 func (c *session) endWithError(err error) {
 	var fault errProtocol
 	if !errors.As(err, &fault) {
 		c.end(err)
 		return
 	}
+
 	frame := messages.AppendFrameStart(nil, messages.BadRequest, fault.id, nil)
 	frame, _ = messages.EndFrame(append(frame, fault.text...), 0)
 	c.out.finish(frame, fault)
 }
 
-// frameText returns the text of a real server for a frame that it cannot read.
+// frameText returns the error message for an unreadable frame, worded as EventStoreDB words it.
 func frameText(err error) string {
 	if length := new(messages.LengthError); errors.As(err, &length) {
 		return fmt.Sprintf("Invalid TCP frame received. Error: Package size is out of bounds: %d (max: %d)..",
@@ -192,25 +203,27 @@ func (c *session) sendText(command messages.Command, id messages.ID, body string
 	c.send(append(b, body...))
 }
 
-// send completes the frame in b and queues it. The session keeps b as its buffer for small replies.
+// send fills in the length of the frame in b and queues it for the client. The session keeps b as a scratch buffer.
 func (c *session) send(b []byte) {
 	b, err := messages.EndFrame(b, 0)
-	if err != nil { // only pages can be too large, and they are not sent by this function
+	// Only pages of events can exceed the frame size limit, and they are sent by sendPage.
+	if err != nil {
 		c.end(err)
 		return
 	}
+
 	c.queue(b)
 	c.scratch = b
 }
 
-// queue queues a copy of a complete frame.
+// queue queues a copy of a complete frame for the client. If too much is already queued, it closes the connection.
 func (c *session) queue(frame []byte) {
 	if err := c.out.send(frame); err != nil {
 		c.end(err)
 	}
 }
 
-// sendMessage sends a frame with a generated message as its body.
+// sendMessage sends a frame with a protobuf message as its body.
 func (c *session) sendMessage(command messages.Command, id messages.ID, m proto.Message) error {
 	frame, err := messages.AppendFrame(c.scratch[:0], id, nil, messages.Of(command, m))
 	if err != nil {

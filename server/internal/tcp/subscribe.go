@@ -14,40 +14,40 @@ import (
 	"github.com/goeventstore/eventstore/server/internal/store"
 )
 
-// maxSubscriptions bounds the subscriptions of one connection.
+// maxSubscriptions limits the number of subscriptions on one connection.
 const maxSubscriptions = 100_000
 
-// textManySubscriptions is the reply to one more.
+// textManySubscriptions is the error sent to a client that exceeds the subscription limit.
 const textManySubscriptions = "The connection has reached its limit of 100,000 subscriptions. Use another connection for more."
 
-// subscription is a cursor over a stream or the whole log. Events that are not delivered yet stay in the store.
+// subscription is a client's cursor over a stream or the whole log. It buffers nothing: events are read from the store
+// when they can be sent.
 type subscription struct {
 	session *session
 	id      messages.ID
-	stream  string // "" for the whole log
-	resolve bool   // links are resolved; the permission to read their targets is not checked
+	stream  string // is empty for a subscription to $all
+	resolve bool   // resolves links, without checking the permission to read their targets
 
-	filter   *core.Filter // nil selects all events
-	interval int32        // a checkpoint follows after so many examined events; 0 means never
+	filter   *core.Filter // is nil if the client wants all events
+	interval int32        // is the number of events examined between checkpoint frames; 0 disables them
 
-	consumer *groupConsumer // set for a consumer of a group, which then says what comes next
+	consumer *groupConsumer // is set for a persistent subscription, whose group chooses the events to send
 
-	registered *list.Element // its place in the registry, whose lock guards it
+	registered *list.Element // is this subscription's entry in the registry, whose mutex guards it
 
-	// The cursor: the number of the next event of the stream, or the position of the next record of the log. Once the
-	// subscription is live, only the session's write goroutine uses it.
-	number int64
-	place  store.Position
-	seen   int32 // events since the last checkpoint
+	// These fields track how far delivery has got. Once the subscription is live, only the write goroutine uses them.
+	number int64          // is the next event number to read, for a subscription to one stream
+	place  store.Position // is the next position to read, for a subscription to $all
+	seen   int32          // counts the events examined since the last checkpoint frame
 
-	// The lock of the session's output guards these.
-	live         bool          // the confirmation is queued
-	dirty        bool          // it is in the queue of subscriptions that may have events to deliver
-	nextDirty    *subscription // in that queue
-	unsubscribed bool          // the client has unsubscribed
+	// The mutex of the session's output guards these fields.
+	live         bool
+	dirty        bool          // is true while the subscription is queued to be checked for new events
+	nextDirty    *subscription // links the queue of subscriptions that may have new events
+	unsubscribed bool          // is set once the client or the server has canceled the subscription
 }
 
-// subscribe serves SubscribeToStream.
+// subscribe handles a request to subscribe to the new events of a stream or of $all.
 func (c *session) subscribe(f *messages.Frame, u *access.User) error {
 	var m pb.SubscribeToStream
 	if !c.decode(&subscribeShape, f, &m) {
@@ -59,11 +59,12 @@ func (c *session) subscribe(f *messages.Frame, u *access.User) error {
 			return err
 		}
 	}
+
 	return c.subscribeTo(f, u, &subscription{stream: dotnet.DecodeUTF8(m.GetEventStreamId()), resolve: m.GetResolveLinkTos()})
 }
 
-// missingStream returns an error if a subscription must have the field for the stream. In other versions it may be
-// missing, and stands for all streams.
+// missingStream handles a subscribe request that lacks the stream field. It returns the error that EventStoreDB 20.6 to
+// 21.10 reports. For other versions it returns nil, because they treat the request as a subscription to $all.
 func (c *session) missingStream(f *messages.Frame) error {
 	if g := c.server.dialect.Generation; g < core.Generation20 || g > core.Generation2110 {
 		return nil
@@ -71,12 +72,13 @@ func (c *session) missingStream(f *messages.Frame) error {
 	return errProtocol{id: f.ID, text: "Error while processing package. Error: Value cannot be null. (Parameter 'value')"}
 }
 
-// subscribeTo checks the permission and starts a subscription.
+// subscribeTo starts a subscription, provided that the user may read its stream and the connection is below its limit.
 func (c *session) subscribeTo(f *messages.Frame, u *access.User, sub *subscription) error {
 	if len(c.subs)+len(c.replaced) >= maxSubscriptions {
 		c.sendText(messages.BadRequest, f.ID, textManySubscriptions)
 		return nil
 	}
+
 	governed := sub.stream
 	if governed == "" {
 		governed = access.AllStreams
@@ -84,15 +86,17 @@ func (c *session) subscribeTo(f *messages.Frame, u *access.User, sub *subscripti
 	if !c.server.node.Access.Allowed(u, governed, access.Read) {
 		return c.dropped(f.ID, pb.SubscriptionDropped_AccessDenied)
 	}
+
 	sub.session, sub.id = c, f.ID
-	// The subscription is registered before the log is read. So an event that is committed in between is either read
-	// here or marks the subscription.
+	// Register the subscription before reading the log. Otherwise, an event committed between the two steps would not
+	// wake the subscription.
 	c.server.subscriptions.add(sub)
 	confirmation, err := sub.begin()
 	if err != nil {
 		c.server.subscriptions.remove(sub)
 		return err
 	}
+
 	if earlier, ok := c.subs[f.ID]; ok {
 		c.replaced = append(c.replaced, earlier)
 	}
@@ -100,25 +104,28 @@ func (c *session) subscribeTo(f *messages.Frame, u *access.User, sub *subscripti
 	return c.confirm(sub, messages.SubscriptionConfirmation, confirmation)
 }
 
-// begin sets the cursor after the last event, and returns the confirmation.
+// begin positions a new subscription after the last existing event, and returns the confirmation for the client.
 func (sub *subscription) begin() (*pb.SubscriptionConfirmation, error) {
 	v := sub.session.server.node.View()
 	at, err := v.IndexedPosition()
 	if err != nil {
 		return nil, err
 	}
+
 	confirmation := &pb.SubscriptionConfirmation{LastCommitPosition: &at}
 	if sub.stream == "" {
 		sub.place = store.Position{Commit: v.At + 1}
 		return confirmation, nil
 	}
+
 	info, err := v.Info(sub.stream)
 	if err != nil {
 		return nil, err
 	}
+
 	last := info.Last
 	sub.number = info.Last + 1
-	if info.Deleted { // the metastream may get more events, but with lower numbers than this
+	if info.Deleted { // a deleted stream's metastream may still grow, but only with lower event numbers
 		last, sub.number = messages.DeletedNumber, noNumber
 	}
 	last = sub.session.numberForClient(last)
@@ -126,37 +133,42 @@ func (sub *subscription) begin() (*pb.SubscriptionConfirmation, error) {
 	return confirmation, nil
 }
 
-// noNumber is the cursor of a stream that cannot get more events.
+// noNumber replaces a subscription's next event number when its stream is deleted and can have no more events.
 const noNumber = -1
 
-// confirm queues the confirmation and makes the subscription live in one step, so that no event comes before it.
+// confirm queues a subscription's confirmation and enables delivery. Both happen under one lock, so that no event can
+// overtake the confirmation.
 func (c *session) confirm(sub *subscription, command messages.Command, confirmation proto.Message) error {
 	frame, err := messages.AppendFrame(c.scratch[:0], sub.id, nil, messages.Of(command, confirmation))
 	if err != nil {
 		return err
 	}
 	c.scratch = frame
+
 	o := c.out
 	o.mu.Lock()
 	err = o.add(frame)
 	sub.live, o.confirmed = true, true
 	o.markDirty(sub) // events may have been committed since the cursor was set
 	o.mu.Unlock()
+
 	core.Signal(o.wake)
 	return err
 }
 
-// unsubscribe serves UnsubscribeFromStream. An unknown id gets no reply.
+// unsubscribe cancels the subscription with the request's correlation ID. An unknown ID gets no reply.
 func (c *session) unsubscribe(f *messages.Frame, _ *access.User) error {
 	if !unsubscribeShape.fits(f.Body, c.lenient()) {
 		c.badRequest(f, "")
 		return nil
 	}
+
 	c.server.groups.Unsubscribe(f.ID)
 	sub, ok := c.subs[f.ID]
 	if !ok {
 		return nil
 	}
+
 	delete(c.subs, f.ID)
 	c.server.subscriptions.remove(sub)
 	c.out.mu.Lock()
@@ -166,7 +178,7 @@ func (c *session) unsubscribe(f *messages.Frame, _ *access.User) error {
 	return nil
 }
 
-// unsubscribeAll removes the subscriptions of a session that has ended.
+// unsubscribeAll removes the subscriptions and group consumers of a closed session.
 func (c *session) unsubscribeAll() {
 	c.server.groups.DisconnectSession(c)
 	for _, sub := range c.subs {
@@ -177,20 +189,23 @@ func (c *session) unsubscribeAll() {
 	}
 }
 
-// registry has the subscriptions by stream, in the order in which they were made.
+// registry indexes subscriptions by stream, so that a commit wakes only the affected subscriptions. The subscriptions
+// to each stream are kept in the order of their creation.
 type registry struct {
-	affected []*subscription // reused by committed
+	affected []*subscription // is a scratch buffer that is reused for each commit
 
 	mu       sync.Mutex
-	byStream map[string]*list.List // of *subscription; "" stands for the whole log
+	byStream map[string]*list.List // holds lists of *subscription; the key "" stands for $all
 }
 
 func (r *registry) add(sub *subscription) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	if r.byStream == nil {
 		r.byStream = make(map[string]*list.List)
 	}
+
 	subs := r.byStream[sub.stream]
 	if subs == nil {
 		subs = list.New()
@@ -204,14 +219,16 @@ func (r *registry) remove(sub *subscription) {
 	defer r.mu.Unlock()
 	subs := r.byStream[sub.stream]
 	if subs == nil {
-		return // dropAll has removed it
+		return // dropAll has already removed the subscription
 	}
-	if subs.Remove(sub.registered); subs.Len() == 0 { // Remove ignores an element of a list that dropAll has taken
+
+	// The list may have been replaced since a call to dropAll. That is safe: Remove ignores elements of other lists.
+	if subs.Remove(sub.registered); subs.Len() == 0 {
 		delete(r.byStream, sub.stream)
 	}
 }
 
-// appendList appends the subscriptions of a list, which may be nil.
+// appendList appends the subscriptions in l to subs. A nil list counts as empty.
 func appendList(subs []*subscription, l *list.List) []*subscription {
 	if l == nil {
 		return subs
@@ -222,7 +239,7 @@ func appendList(subs []*subscription, l *list.List) []*subscription {
 	return subs
 }
 
-// committed wakes the sessions with subscriptions to these streams. The writer calls it after each commit.
+// committed wakes the sessions that subscribe to any of the given streams. The log writer calls it after each commit.
 func (r *registry) committed(streams []string) {
 	r.affected = r.appendAffected(r.affected[:0], streams)
 	for _, sub := range r.affected {
@@ -237,13 +254,14 @@ func (r *registry) committed(streams []string) {
 	clear(r.affected)
 }
 
-// appendAffected appends the subscriptions that get an event of one of these streams.
+// appendAffected appends the subscriptions that a write to the given streams affects, including subscriptions to $all.
 func (r *registry) appendAffected(subs []*subscription, streams []string) []*subscription {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if len(r.byStream) == 0 || len(streams) == 0 {
 		return subs
 	}
+
 	subs = appendList(subs, r.byStream[""])
 	for _, stream := range streams {
 		subs = appendList(subs, r.byStream[stream])
@@ -251,12 +269,13 @@ func (r *registry) appendAffected(subs []*subscription, streams []string) []*sub
 	return subs
 }
 
-// dropAll ends all subscriptions and tells their clients.
+// dropAll cancels all subscriptions and notifies their clients.
 func (r *registry) dropAll() {
 	r.mu.Lock()
 	all := r.byStream
 	r.byStream = nil
 	r.mu.Unlock()
+
 	for _, subs := range all {
 		for _, sub := range appendList(nil, subs) {
 			sub.drop()
@@ -264,14 +283,16 @@ func (r *registry) dropAll() {
 	}
 }
 
-// drop tells the client that its subscription has ended.
+// drop stops delivering events and sends SubscriptionDropped to the client.
 func (sub *subscription) drop() {
 	frame, _ := messages.EndFrame(messages.AppendFrameStart(nil, messages.SubscriptionDropped, sub.id, nil), 0)
+
 	o := sub.session.out
 	o.mu.Lock()
 	sub.unsubscribed = true
 	err := o.add(frame)
 	o.mu.Unlock()
+
 	core.Signal(o.wake)
 	if err != nil {
 		sub.session.end(err)

@@ -8,7 +8,7 @@ import (
 	"github.com/goeventstore/eventstore/server/internal/core"
 )
 
-// writeEvents serves WriteEvents. The writer decides the request and replies.
+// writeEvents validates an append request and passes it to the log writer, which sends the reply.
 func (c *session) writeEvents(f *messages.Frame, u *access.User) error {
 	r := c.server.node.NewRequest()
 	r.Body = append(r.Body, f.Body...)
@@ -17,6 +17,7 @@ func (c *session) writeEvents(f *messages.Frame, u *access.User) error {
 		c.badRequest(f, "")
 		return nil
 	}
+
 	r.ID, r.Command = f.ID, messages.WriteEvents
 	if !c.mayWrite(u, r.Write.Stream) {
 		c.denyWrite(r)
@@ -25,19 +26,21 @@ func (c *session) writeEvents(f *messages.Frame, u *access.User) error {
 	return c.submitWrite(r, len(f.Body), u)
 }
 
-// deleteStream serves DeleteStream. The writer decides the request and replies.
+// deleteStream validates a request to delete a stream and passes it to the log writer, which sends the reply.
 func (c *session) deleteStream(f *messages.Frame, u *access.User) error {
 	var m pb.DeleteStream
 	if !c.decode(&deleteShape, f, &m) {
 		c.badRequest(f, "")
 		return nil
 	}
+
 	stream, expected := dotnet.DecodeUTF8(m.GetEventStreamId()), m.GetExpectedVersion()
 	takes := expected >= core.ExpectAny || expected == core.ExpectStreamExists && c.server.dialect.Generation >= core.Generation2110
 	if stream == "" || !takes {
 		c.badRequest(f, "")
 		return nil
 	}
+
 	r := c.server.node.NewRequest()
 	r.ID, r.Command = f.ID, messages.DeleteStream
 	r.Write.Stream, r.Write.Expected, r.Hard = stream, expected, m.GetHardDelete()
@@ -48,7 +51,7 @@ func (c *session) deleteStream(f *messages.Frame, u *access.User) error {
 	return c.submitWrite(r, len(f.Body), u)
 }
 
-// transactionStart serves TransactionStart.
+// transactionStart validates a request to start a transaction and passes it to the log writer.
 func (c *session) transactionStart(f *messages.Frame, u *access.User) error {
 	var m pb.TransactionStart
 	r := c.server.node.NewRequest()
@@ -57,9 +60,10 @@ func (c *session) transactionStart(f *messages.Frame, u *access.User) error {
 	if !ok || r.Write.Expected < core.ExpectAny || !c.server.dialect.ValidWrite(&r.Write) {
 		return c.rejectMalformed(r, f)
 	}
+
 	r.Transaction = -1
 	if !c.server.node.Access.Allowed(u, r.Write.Stream, access.Write) {
-		if c.server.dialect.Generation >= core.Generation20 { // even by a node that does not lead
+		if c.server.dialect.Generation >= core.Generation20 { // from 20.6 on, even a follower replies itself
 			r.ID, r.Command = f.ID, f.Command
 			c.denyWrite(r)
 			return nil
@@ -69,7 +73,7 @@ func (c *session) transactionStart(f *messages.Frame, u *access.User) error {
 	return c.submitTransaction(r, f, u)
 }
 
-// transactionWrite serves TransactionWrite. The writer checks the permission.
+// transactionWrite handles a request to add events to a transaction. The log writer checks the user's permission.
 func (c *session) transactionWrite(f *messages.Frame, u *access.User) error {
 	var m pb.TransactionWrite
 	r := c.server.node.NewRequest()
@@ -84,11 +88,12 @@ func (c *session) transactionWrite(f *messages.Frame, u *access.User) error {
 	if !ok || !c.server.dialect.ValidEvents(r.Write.Events) {
 		return c.rejectMalformed(r, f)
 	}
+
 	r.Transaction = m.GetTransactionId()
 	return c.submitTransaction(r, f, u)
 }
 
-// transactionCommit serves TransactionCommit. The writer checks the permission.
+// transactionCommit handles a request to commit a transaction. The log writer checks the user's permission.
 func (c *session) transactionCommit(f *messages.Frame, u *access.User) error {
 	var m pb.TransactionCommit
 	r := c.server.node.NewRequest()
@@ -99,7 +104,7 @@ func (c *session) transactionCommit(f *messages.Frame, u *access.User) error {
 	return c.submitTransaction(r, f, u)
 }
 
-// rejectMalformed replies to an invalid request, and releases r.
+// rejectMalformed replies with BadRequest and releases r.
 func (c *session) rejectMalformed(r *core.Request, f *messages.Frame) error {
 	c.server.node.Release(r)
 	c.badRequest(f, "")
@@ -111,16 +116,17 @@ func (c *session) submitTransaction(r *core.Request, f *messages.Frame, u *acces
 	return c.submitWrite(r, len(f.Body), u)
 }
 
-// scavengeDatabase serves ScavengeDatabase. The body is ignored.
+// scavengeDatabase handles a request to scavenge the log. The body of the request is ignored.
 func (c *session) scavengeDatabase(f *messages.Frame, u *access.User) error {
 	if g := c.server.dialect.Generation; g >= core.Generation20 && !u.IsOperator() {
 		if g >= core.Generation226 {
-			return nil // a real server fails while it writes the refusal
+			return nil // from 22.6 on, EventStoreDB fails to send its "unauthorized" reply, so we send none
 		}
 		return c.sendMessage(messages.ScavengeDatabaseCompleted, f.ID, &pb.ScavengeDatabaseResponse{
 			Result: pb.ScavengeDatabaseResponse_Unauthorized.Enum(),
 		})
 	}
+
 	r := c.server.node.NewRequest()
 	r.ID, r.Command, r.User = f.ID, f.Command, u
 	return c.submit(r, 0)

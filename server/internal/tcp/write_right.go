@@ -2,19 +2,20 @@ package tcp
 
 import "github.com/goeventstore/eventstore/internal/protocol/access"
 
-// grant is the last permission to write that a session was given. Most sessions write to the same stream many times.
+// grant caches a session's last successful check of write permission. Most sessions write to one stream repeatedly.
 type grant struct {
 	user    *access.User
-	stream  string // "" if there is none
-	changes uint64 // the version of the access control at that time
+	stream  string // is empty if nothing is cached
+	changes uint64 // is the version of the access rules at the time of the check
 }
 
-// mayWrite reports whether a user may write to a stream. It remembers the last permission that was given, but no refusal.
+// mayWrite reports whether a user may write to a stream. It caches the last positive answer, but never a denial.
 func (c *session) mayWrite(u *access.User, stream string) bool {
 	g := grant{u, stream, c.server.node.Access.Version()}
 	if g == c.granted {
 		return true
 	}
+
 	if !c.server.node.Access.Allowed(u, stream, access.Write) {
 		return false
 	}

@@ -4,22 +4,21 @@ import (
 	"github.com/goeventstore/eventstore/server/internal/core"
 )
 
-// What a session may have with the writer at once. A session that has reached this limit stops reading until one of its
-// requests gets its reply. Heartbeat requests of the client wait then too, but it gets other replies, which also count
-// as signs of life.
+// These constants limit the requests that one session may have outstanding with the log writer. At the limit, the
+// session stops reading from its socket until a request completes. The client's heartbeats go unanswered meanwhile, but
+// the replies to its writes show that the server is alive.
 const (
 	maxShareRequests = 4096
 	maxShareBytes    = 16 << 20
 )
 
-// share counts the requests of a session that are with the writer. The lock of the output guards it.
+// share counts a session's requests that are outstanding with the log writer. The output's mutex guards it.
 type share struct {
 	requests, bytes int
-	waiting         bool // the read goroutine waits for room
+	waiting         bool // is true while the read goroutine is blocked on the quota
 }
 
-// submit hands a request over with the next wakeWriter. It waits while the session has too many requests with the
-// writer.
+// submit adds a request to the next batch for the log writer. It blocks while the session's write quota is used up.
 func (c *session) submit(r *core.Request, size int) error {
 	r.Requester, r.Size = c, size
 	if err := c.reserve(size); err != nil {
@@ -29,20 +28,20 @@ func (c *session) submit(r *core.Request, size int) error {
 	return nil
 }
 
-// reserve counts a request of a size, and waits while the session has too many with the writer.
+// reserve counts a request against the session's write quota. It blocks until the request fits or the session closes.
 func (c *session) reserve(size int) error {
 	for !c.out.reserveShare(size) {
 		c.wakeWriter()
 		select {
 		case <-c.out.room:
 		case <-c.stop:
-			return core.ErrClosed // the session has ended with another cause before
+			return core.ErrClosed // the session has already recorded why it closed
 		}
 	}
 	return nil
 }
 
-// wakeWriter hands the submitted requests over to the writer.
+// wakeWriter passes the requests collected so far to the log writer.
 func (c *session) wakeWriter() {
 	if len(c.submitted) > 0 {
 		c.server.node.Submit(c.submitted...)
@@ -51,10 +50,12 @@ func (c *session) wakeWriter() {
 	}
 }
 
-// reserveShare counts a request if there is room. The first one may have any size.
+// reserveShare counts a request against the session's write quota, or returns false if it does not fit. A request of
+// any size fits when no others are outstanding.
 func (o *output) reserveShare(size int) bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()
+
 	s := &o.share
 	if s.requests > 0 && (s.requests >= maxShareRequests || s.bytes+size > maxShareBytes) {
 		s.waiting = true
@@ -65,19 +66,21 @@ func (o *output) reserveShare(size int) bool {
 	return true
 }
 
-// releaseBytes subtracts the size of a request that still waits for its reply.
+// releaseBytes returns a request's bytes to the session's write quota before the request has been answered.
 func (o *output) releaseBytes(size int) {
 	o.mu.Lock()
 	o.share.bytes -= size
 	waiting := o.share.waiting
 	o.share.waiting = false
 	o.mu.Unlock()
+
 	if waiting {
 		core.Signal(o.room)
 	}
 }
 
-// sendReplies queues replies and subtracts their requests. The writer's goroutine calls it.
+// sendReplies queues replies for the client and returns their requests to the session's write quota. The log writer's
+// goroutine calls it.
 func (o *output) sendReplies(frames []byte, requests, size int) error {
 	o.mu.Lock()
 	err := o.add(frames)
@@ -87,6 +90,7 @@ func (o *output) sendReplies(frames []byte, requests, size int) error {
 	waiting := o.share.waiting
 	o.share.waiting = false
 	o.mu.Unlock()
+
 	core.Signal(o.wake)
 	if waiting {
 		core.Signal(o.room)
