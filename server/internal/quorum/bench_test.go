@@ -120,7 +120,7 @@ func (b *bench) step(end time.Time) bool {
 func (b *bench) untilBallot(most time.Duration) {
 	sum := func() (sum int) {
 		for _, n := range b.world.nodes {
-			sum += n.promised + n.done
+			sum += n.promised + n.decided
 			if n.leads {
 				sum += n.epoch.Ballot
 			}
@@ -143,7 +143,7 @@ func (b *bench) check() {
 		was := b.was[id]
 		s := b.world.Status(id)
 		switch {
-		case n.promised < was.promised, n.promised < n.done:
+		case n.promised < was.promised, n.promised < n.decided:
 			b.wrong("node %d takes a promise back", id)
 		case s.Committed < was.committed, s.Committed > len(s.Log):
 			b.wrong("node %d forgets what is committed", id)

@@ -11,7 +11,7 @@ import (
 type promise struct {
 	node     int
 	votes    bool
-	ballot   int // is the election number under which the node's last log entry was written
+	ballot   int // the election number under which the node's last log entry was written
 	entries  int
 	leads    bool
 	promoted bool
@@ -47,13 +47,14 @@ func (n *node) promise() promise {
 	return p
 }
 
-// needed reports whether this node should start an election, because it has no leader and knows of no ongoing election.
-func (n *node) needed() bool {
-	return n.promised <= n.done && !n.leads && (n.leaderGone || n.state == Unknown)
+// needsElection reports whether this node should start an election: it has no leader, and no election is under way.
+func (n *node) needsElection() bool {
+	return n.promised <= n.decided && !n.leads && (n.leaderGone || n.state == Unknown)
 }
 
-// elect schedules an election after a delay. The election starts only if it is still needed and a majority is alive.
-func (n *node) elect(after time.Duration) {
+// scheduleElection schedules an election after a delay. The election starts only if it is still needed and a majority
+// is alive.
+func (n *node) scheduleElection(after time.Duration) {
 	if n.electionPending {
 		return
 	}
@@ -61,7 +62,7 @@ func (n *node) elect(after time.Duration) {
 	n.electionPending = true
 	n.after(after, func() {
 		n.electionPending = false
-		if n.needed() && n.majority() {
+		if n.needsElection() && n.seesMajority() {
 			n.coordinate()
 		}
 	})
@@ -69,12 +70,12 @@ func (n *node) elect(after time.Duration) {
 
 // coordinate starts an election. It picks a new election number (ballot) and asks all other nodes to take part.
 func (n *node) coordinate() {
-	ballot := max(n.promised, n.done) + 1
+	ballot := max(n.promised, n.decided) + 1
 	for _, m := range n.view {
 		ballot = max(ballot, m.Epoch.Ballot+1)
 	}
 
-	n.promised, n.round, n.promises = ballot, ballot, []promise{n.promise()}
+	n.promised, n.coordinating, n.promises = ballot, ballot, []promise{n.promise()}
 	for _, other := range n.world.nodes {
 		if other != n {
 			n.world.send(n, other, func() { other.answerCoordinator(n, ballot) })
@@ -82,14 +83,14 @@ func (n *node) coordinate() {
 	}
 
 	n.electAfterTimeout(ballot)
-	n.count()
+	n.countPromises()
 }
 
 // electAfterTimeout schedules a new election in case the election with the given number produces no result in time.
 func (n *node) electAfterTimeout(ballot int) {
-	n.after(electionPatience+n.world.randomTime(electing), func() {
-		if n.promised == ballot && n.done < ballot {
-			if n.majority() {
+	n.after(electionTimeout+n.world.randomTime(electionDelay), func() {
+		if n.promised == ballot && n.decided < ballot {
+			if n.seesMajority() {
 				n.coordinate()
 			} else {
 				n.electAfterTimeout(ballot)
@@ -100,11 +101,11 @@ func (n *node) electAfterTimeout(ballot int) {
 
 // answerCoordinator handles an invitation to an election. The node accepts only if the election's number (ballot) is
 // higher than any it has accepted before.
-func (n *node) answerCoordinator(by *node, ballot int) {
+func (n *node) answerCoordinator(coordinator *node, ballot int) {
 	// Two nodes that start an election at the same moment choose the same ballot and reject each other. If each needs
 	// the other for a majority, both would wait for a timeout. So the node with the lower ID retries at once.
-	isTie := n.round == ballot && n.promised == ballot
-	if isTie && n.id < by.id {
+	isTie := n.coordinating == ballot && n.promised == ballot
+	if isTie && n.id < coordinator.id {
 		n.coordinate()
 		return
 	}
@@ -112,10 +113,10 @@ func (n *node) answerCoordinator(by *node, ballot int) {
 	// A rejection carries our higher ballot, so that the coordinator abandons its election.
 	if ballot <= n.promised {
 		promised := n.promised
-		n.world.send(n, by, func() {
-			if by.round == ballot && by.promised < promised {
-				by.promised, by.round = promised, -1
-				by.electAfterTimeout(promised)
+		n.world.send(n, coordinator, func() {
+			if coordinator.coordinating == ballot && coordinator.promised < promised {
+				coordinator.promised, coordinator.coordinating = promised, -1
+				coordinator.electAfterTimeout(promised)
 			}
 		})
 		return
@@ -124,16 +125,17 @@ func (n *node) answerCoordinator(by *node, ballot int) {
 	n.promised = ballot
 	p := n.promise()
 	n.electAfterTimeout(ballot)
-	n.world.send(n, by, func() {
-		if by.round == ballot && by.promised == ballot {
-			by.promises = append(by.promises, p)
-			by.count()
+	n.world.send(n, coordinator, func() {
+		if coordinator.coordinating == ballot && coordinator.promised == ballot {
+			coordinator.promises = append(coordinator.promises, p)
+			coordinator.countPromises()
 		}
 	})
 }
 
-// count checks whether a majority has joined this node's election. If so, it picks the leader and announces the result.
-func (n *node) count() {
+// countPromises checks whether a majority has joined this node's election. If so, it picks the leader and announces the
+// result.
+func (n *node) countPromises() {
 	votes := 0
 	for _, p := range n.promises {
 		if p.votes {
@@ -145,12 +147,12 @@ func (n *node) count() {
 	}
 
 	// Wait briefly for more replies, because the current leader may be among them.
-	ballot := n.round
-	n.after(answersTime, func() {
-		if n.round != ballot || n.promised != ballot {
+	ballot := n.coordinating
+	n.after(promiseWait, func() {
+		if n.coordinating != ballot || n.promised != ballot {
 			return
 		}
-		n.round = -1
+		n.coordinating = -1
 
 		best := n.promises[0]
 		for _, p := range n.promises[1:] {
@@ -170,10 +172,10 @@ func (n *node) count() {
 
 // electionEnded makes the node lead or follow according to an election's result. It ignores outdated results.
 func (n *node) electionEnded(ballot, leader int) {
-	if ballot < n.promised || ballot <= n.done {
+	if ballot < n.promised || ballot <= n.decided {
 		return
 	}
-	n.promised, n.done = ballot, ballot
+	n.promised, n.decided = ballot, ballot
 
 	if leader == n.id {
 		n.becomeLeader(ballot)
@@ -189,24 +191,24 @@ func (n *node) electionEnded(ballot, leader int) {
 func (n *node) becomeLeader(ballot int) {
 	n.leaderGone = false
 	if n.leads {
-		n.beginEpoch(ballot)
+		n.startEpoch(ballot)
 		return
 	}
 
 	n.leader = n.id
-	n.replicate++
+	n.term++
 	n.become(PreMaster)
-	n.after(n.world.randomTime(beingElected), func() {
+	n.after(n.world.randomTime(takeoverDelay), func() {
 		if n.state == PreMaster && n.promised == ballot && n.leader == n.id {
 			n.leads, n.replicas = true, make(map[int]int)
-			n.beginEpoch(ballot)
+			n.startEpoch(ballot)
 		}
 	})
 }
 
-// beginEpoch appends the record that starts a new epoch to the leader's log, and replicates it.
-func (n *node) beginEpoch(ballot int) {
-	n.epoch = Epoch{Ballot: ballot, ID: n.world.id()}
+// startEpoch appends the record that starts a new epoch to the leader's log, and replicates it.
+func (n *node) startEpoch(ballot int) {
+	n.epoch = Epoch{Ballot: ballot, ID: n.world.randomID()}
 	if len(n.log) > 0 {
 		last := n.log[len(n.log)-1]
 		n.epoch.Number, n.epoch.Position = last.Leader.Number+1, last.End
@@ -219,8 +221,8 @@ func (n *node) beginEpoch(ballot int) {
 	n.commit()
 }
 
-// id returns a version 4 UUID from the seeded random source, so that simulations are reproducible.
-func (w *World) id() (id uuid.UUID) {
+// randomID returns a version 4 UUID from the seeded random source, so that simulations are reproducible.
+func (w *World) randomID() (id uuid.UUID) {
 	for i := range id {
 		id[i] = byte(w.random.UintN(256))
 	}
@@ -236,11 +238,11 @@ func (n *node) stepDown() {
 	// Before 20.6, a deposed EventStoreDB leader makes even its uncommitted entries visible, so we do too.
 	if n.leads && !n.replaced && !n.world.onlyCommitted {
 		n.exposed = len(n.log)
-		n.world.publishedAlone = append(n.world.publishedAlone, n.log[n.committed:]...)
+		n.world.publishedUncommitted = append(n.world.publishedUncommitted, n.log[n.committed:]...)
 	}
 
 	n.leads, n.replicas, n.leader, n.leaderGone = false, nil, nobody, false
 	n.resigning, n.replaced = false, false
-	n.replicate++
+	n.term++
 	n.become(Unknown)
 }

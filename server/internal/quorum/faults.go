@@ -15,9 +15,9 @@ func (w *World) Start(id int, instance uuid.UUID) {
 	}
 
 	w.order++
-	n.up, n.paused, n.held, n.starts = true, false, nil, w.order
-	n.state, n.instance, n.leader, n.leaderGone, n.slave = Unknown, instance, nobody, false, false
-	n.applied, n.rounds, n.electionPending, n.round = n.committed, 0, false, -1
+	n.up, n.paused, n.postponed, n.starts = true, false, nil, w.order
+	n.state, n.instance, n.leader, n.leaderGone, n.wasSlave = Unknown, instance, nobody, false, false
+	n.applied, n.rounds, n.electionPending, n.coordinating = n.committed, 0, false, -1
 	n.gossipOffset = w.random.IntN(len(w.nodes))
 	n.promises, n.noMajoritySince, n.leads, n.replicas = nil, time.Time{}, false, nil
 	n.resigning, n.replaced, n.exposed = false, false, 0
@@ -39,7 +39,7 @@ func (w *World) Kill(id int) {
 		return
 	}
 
-	n.up, n.paused, n.held, n.leads = false, false, nil, false
+	n.up, n.paused, n.postponed, n.leads = false, false, nil, false
 	for _, other := range w.nodes {
 		if other != n && w.connected(n, other) {
 			other.noticeLoss(n)
@@ -63,15 +63,15 @@ func (w *World) Pause(id int) {
 			continue
 		}
 
-		patience := replicaPatience
+		timeout := replicaTimeout
 		if other.leader == id {
-			patience = leaderPatience
+			timeout = leaderTimeout
 		}
-		other.after(patience, func() {
+		other.after(timeout, func() {
 			if n.up && n.paused && n.pauses == since {
 				// The peer times out and closes its connection, so its undelivered messages are lost.
-				n.held = slices.DeleteFunc(n.held, func(h held) bool { return h.from == other })
-				n.held = append(n.held, held{n, func() { n.handleLoss(other) }})
+				n.postponed = slices.DeleteFunc(n.postponed, func(h postponedCall) bool { return h.from == other })
+				n.postponed = append(n.postponed, postponedCall{n, func() { n.handleLoss(other) }})
 				other.handleLoss(n)
 			}
 		})
@@ -86,8 +86,8 @@ func (w *World) Resume(id int) {
 	}
 
 	n.paused = false
-	waiting := n.held
-	n.held = nil
+	waiting := n.postponed
+	n.postponed = nil
 	for _, h := range waiting {
 		if h.from == n || (h.from.up && w.connected(h.from, n)) {
 			n.after(0, h.do)
@@ -99,17 +99,17 @@ func (w *World) Resume(id int) {
 // Cut moves the given nodes into a new network partition until Heal is called. They can reach each other, but no other
 // node, not even one that an earlier call has isolated.
 func (w *World) Cut(ids ...int) {
-	group := 0
+	partition := 0
 	for _, n := range w.nodes {
-		group = max(group, n.group+1)
+		partition = max(partition, n.partition+1)
 	}
 
 	before := make([]int, len(w.nodes))
 	for i, n := range w.nodes {
-		before[i] = n.group
+		before[i] = n.partition
 	}
 	for _, id := range ids {
-		w.nodes[id].group = group
+		w.nodes[id].partition = partition
 	}
 
 	for i, a := range w.nodes {
@@ -124,16 +124,16 @@ func (w *World) Cut(ids ...int) {
 // Heal removes all network partitions.
 func (w *World) Heal() {
 	for _, n := range w.nodes {
-		n.group = 0
+		n.partition = 0
 	}
 }
 
 // noticeLoss makes this node detect the failure of a peer after a random delay. Nothing happens if the peer is
 // reachable again by then and has not restarted.
 func (n *node) noticeLoss(other *node) {
-	began := other.starts
-	n.after(n.world.randomTime(deadSeen), func() {
-		if other.up && other.starts == began && n.world.connected(n, other) && !other.paused {
+	starts := other.starts
+	n.after(n.world.randomTime(detectionDelay), func() {
+		if other.up && other.starts == starts && n.world.connected(n, other) && !other.paused {
 			return
 		}
 		n.handleLoss(other)
@@ -151,14 +151,14 @@ func (n *node) handleLoss(other *node) {
 	}
 	if n.leader == other.id && !n.leads {
 		n.leaderGone = true
-		n.elect(n.world.mostlyShortTime(electing))
+		n.scheduleElection(n.world.mostlyShortTime(electionDelay))
 	}
 
 	n.checkMajority()
 }
 
-// majority reports whether this node believes that a majority of the voting nodes is alive.
-func (n *node) majority() bool {
+// seesMajority reports whether this node believes that a majority of the voting nodes is alive.
+func (n *node) seesMajority() bool {
 	alive := 0
 	for i, m := range n.view {
 		if n.world.nodes[i].votes && (i == n.id || (m.Alive && m.Known)) {
@@ -168,12 +168,12 @@ func (n *node) majority() bool {
 	return n.world.isMajority(alive)
 }
 
-func (w *World) isMajority(of int) bool { return 2*of > w.size }
+func (w *World) isMajority(votes int) bool { return 2*votes > w.size }
 
 // checkMajority starts a grace period when the node loses contact with the majority. If contact is not restored in
 // time, a leader steps down, and a replica whose leader is down leaves its replica state.
 func (n *node) checkMajority() {
-	if n.majority() {
+	if n.seesMajority() {
 		n.noMajoritySince = time.Time{}
 		return
 	}

@@ -3,8 +3,8 @@ package quorum
 // tick runs one gossip round and schedules the next. The node exchanges views with one peer, chosen round-robin.
 func (n *node) tick() {
 	interval := gossipInterval
-	if n.rounds++; n.rounds < gossipFirstTimes {
-		interval = gossipAtFirst
+	if n.rounds++; n.rounds < initialGossipRounds {
+		interval = initialGossipInterval
 	}
 	n.after(interval, n.tick)
 
@@ -25,9 +25,9 @@ func (n *node) tick() {
 // sendGossip sends this node's view of the cluster to a peer. If answer is true, the peer sends its own view back.
 func (n *node) sendGossip(to *node, answer bool) {
 	n.view[n.id] = n.self()
-	said := append([]Member(nil), n.view...)
+	view := append([]Member(nil), n.view...)
 	if n.rounds <= 1 {
-		said[n.id].State = Initializing
+		view[n.id].State = Initializing
 	}
 
 	if !to.up || !n.world.connected(n, to) {
@@ -38,7 +38,7 @@ func (n *node) sendGossip(to *node, answer bool) {
 	}
 
 	n.world.send(n, to, func() {
-		to.receiveGossip(n.id, said)
+		to.receiveGossip(n.id, view)
 		if answer {
 			to.sendGossip(n, false)
 		}
@@ -47,8 +47,8 @@ func (n *node) sendGossip(to *node, answer bool) {
 
 // receiveGossip merges a peer's view of the cluster into this node's view. For each member, the newer information wins.
 // The peer's information about itself always wins.
-func (n *node) receiveGossip(from int, said []Member) {
-	for i, m := range said {
+func (n *node) receiveGossip(from int, view []Member) {
+	for i, m := range view {
 		own := &n.view[i]
 		switch {
 		case i == n.id || !m.Known:
@@ -58,8 +58,8 @@ func (n *node) receiveGossip(from int, said []Member) {
 	}
 
 	if n.leads {
-		n.inviteReplica(said[from])
-		for _, m := range said {
+		n.inviteReplica(view[from])
+		for _, m := range view {
 			if m.Alive && m.State == Master && m.Node != n.id && m.Epoch.Ballot > n.epoch.Ballot {
 				n.stepDown()
 				break
@@ -109,12 +109,12 @@ func (n *node) seesLeader() bool {
 // considerElection schedules an election if the node has no live leader but can see a majority.
 func (n *node) considerElection() {
 	switch {
-	case n.electionPending || n.leads || !n.majority() || !n.votes && !n.seesLeader():
+	case n.electionPending || n.leads || !n.seesMajority() || !n.votes && !n.seesLeader():
 	case n.state == Unknown && n.seesLeader():
-		n.elect(n.world.randomTime(rejoining))
+		n.scheduleElection(n.world.randomTime(rejoinDelay))
 	case n.state == Unknown:
-		n.elect(n.world.randomTime(joining))
+		n.scheduleElection(n.world.randomTime(joinDelay))
 	case n.leaderGone:
-		n.elect(n.world.mostlyShortTime(electing))
+		n.scheduleElection(n.world.mostlyShortTime(electionDelay))
 	}
 }

@@ -35,49 +35,49 @@ type node struct {
 
 	// These fields simulate the node's disk, so they survive a crash.
 	log       []*Entry
-	committed int // is the number of log entries known to be committed
-	promised  int // is the highest election number (ballot) that the node has agreed to take part in
-	done      int // is the highest election number (ballot) whose winner the node knows
+	committed int // the number of log entries known to be committed
+	promised  int // the highest election number (ballot) that the node has agreed to take part in
+	decided   int // the highest election number (ballot) whose winner the node knows
 
 	up, paused bool
-	group      int // identifies the network partition; only nodes with equal values can communicate
-	held       []held
+	partition  int // identifies the network partition; only nodes with equal values can communicate
+	postponed  []postponedCall
 	starts     uint64 // changes on each start, which invalidates older timers and messages
 	pauses     uint64 // changes on each pause, which invalidates the timeouts of earlier pauses
 
 	state        State
 	instance     uuid.UUID
-	leader       int  // is the ID of the last known leader
-	leaderGone   bool // is true if the node believes that its leader is down or unreachable
-	applied      int  // is the number of log entries that the node's server has stored
+	leader       int  // the ID of the last known leader
+	leaderGone   bool // true if the node believes that its leader is down or unreachable
+	applied      int  // the number of log entries that the node's server has stored
 	view         []Member
 	rounds       int // counts the gossip rounds since the node started
 	gossipOffset int // randomizes which peer the node gossips with first
 
-	electionPending bool // is true while a timer to start an election is running
-	round           int  // is the number of the election that this node coordinates, or -1
+	electionPending bool // true while a timer to start an election is running
+	coordinating    int  // the number of the election that this node coordinates, or -1
 	promises        []promise
-	noMajoritySince time.Time // is when the node lost contact with the majority, or zero
-	epoch           Epoch     // is the latest epoch in which this node was the leader
+	noMajoritySince time.Time // when the node lost contact with the majority, or zero
+	epoch           Epoch     // the latest epoch in which this node was the leader
 	leads           bool
-	resigning       bool        // is true while the leader rejects new writes before it steps down
+	resigning       bool        // true while the leader rejects new writes before it steps down
 	replaced        bool        // marks a planned handover, in which the leader publishes only committed entries
-	exposed         int         // is the number of entries, committed or not, visible after the leader stepped down
+	exposed         int         // the number of entries, committed or not, visible after the leader stepped down
 	replicas        map[int]int // maps each subscribed replica's ID to the length of its log
-	replicate       uint64      // changes when the node gains or loses a leader, which invalidates older timers
-	slave           bool        // is true if the node has reached the Slave state since it started
+	term            uint64      // changes when the node gains or loses a leader, which invalidates older timers
+	wasSlave        bool        // true if the node has reached the Slave state since it started
 }
 
 // Member is what a node knows about a node of the cluster, including itself.
 type Member struct {
 	Node     int
-	Known    bool // is false until there is any gossip about the node
+	Known    bool // false until there is any gossip about the node
 	Instance uuid.UUID
-	Time     time.Time // is when this information was recorded
+	Time     time.Time // when this information was recorded
 	State    State
 	Alive    bool
-	Commit   int64 // is the position of the node's last commit
-	Writer   int64 // is the position of the end of the node's log
+	Commit   int64 // the position of the node's last commit
+	Writer   int64 // the position of the end of the node's log
 	Epoch    Epoch
 	Priority int
 	ReadOnly bool
@@ -135,7 +135,7 @@ func (w *World) Status(id int) Status {
 	}
 
 	return Status{
-		State: n.state, Leads: n.state == Master, Resigning: n.resigning, Exposed: n.exposed, Epoch: n.epoch, Term: n.replicate,
+		State: n.state, Leads: n.state == Master, Resigning: n.resigning, Exposed: n.exposed, Epoch: n.epoch, Term: n.term,
 		Leader: leader, Committed: n.committed, Log: n.log,
 	}
 }

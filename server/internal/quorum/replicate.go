@@ -25,39 +25,39 @@ func (n *node) followLeader(leader int) {
 	}
 
 	n.leader, n.leaderGone = leader, false
-	n.replicate++
+	n.term++
 	n.become(PreReplica)
-	n.subscribe(n.replicate, n.world.randomTime(subscribing))
+	n.subscribe(n.term, n.world.randomTime(subscribeDelay))
 }
 
 // subscribe asks the leader, after a delay, to start sending its log. It retries until the leader responds or changes.
-func (n *node) subscribe(as uint64, after time.Duration) {
+func (n *node) subscribe(term uint64, after time.Duration) {
 	n.after(after, func() {
-		if n.replicate != as || n.state != PreReplica {
+		if n.term != term || n.state != PreReplica {
 			return
 		}
 
 		leader := n.world.nodes[n.leader]
 		own := slices.Clip(n.log)
 		n.world.send(n, leader, func() { leader.addReplica(n.id, own) })
-		n.subscribe(as, subscribeAgain)
+		n.subscribe(term, resubscribeInterval)
 	})
 }
 
 // addReplica handles a replica's subscription on the leader. Replication resumes after the entries that both logs
 // share.
-func (n *node) addReplica(by int, log []*Entry) {
+func (n *node) addReplica(replica int, log []*Entry) {
 	if !n.leads {
 		return
 	}
-	n.replicas[by] = common(n.log, log)
-	n.sendTo(by)
+	n.replicas[replica] = commonPrefix(n.log, log)
+	n.sendTo(replica)
 	n.commit()
 }
 
-// common returns the length of the common prefix of two logs. It can search backward, because logs that share an entry
-// also share all earlier entries.
-func common(a, b []*Entry) int {
+// commonPrefix returns the length of the common prefix of two logs. It can search backward, because logs that share an
+// entry also share all earlier entries.
+func commonPrefix(a, b []*Entry) int {
 	n := min(len(a), len(b))
 	for n > 0 && a[n-1] != b[n-1] {
 		n--
@@ -88,9 +88,9 @@ func (n *node) appendEntries(leader *node, ballot int, log []*Entry, committed i
 	if ballot < n.promised || n.leader != leader.id {
 		return
 	}
-	n.promised, n.done = max(n.promised, ballot), max(n.done, ballot)
+	n.promised, n.decided = max(n.promised, ballot), max(n.decided, ballot)
 
-	same := common(n.log, log)
+	same := commonPrefix(n.log, log)
 	if same < len(n.log) {
 		if same < n.applied { // the server has stored entries that must be discarded, so it has to restart
 			n.log = n.log[:same:same]
@@ -114,11 +114,11 @@ func (n *node) appendEntries(leader *node, ballot int, log []*Entry, committed i
 
 // handleAck records how many entries a replica has, and commits what it can. It ignores acknowledgments from an earlier
 // epoch, because the replica may have truncated its log since.
-func (n *node) handleAck(by, ballot, entries int) {
-	if _, ok := n.replicas[by]; !ok || !n.leads || n.epoch.Ballot != ballot {
+func (n *node) handleAck(replica, ballot, entries int) {
+	if _, ok := n.replicas[replica]; !ok || !n.leads || n.epoch.Ballot != ballot {
 		return
 	}
-	n.replicas[by] = max(n.replicas[by], entries)
+	n.replicas[replica] = max(n.replicas[replica], entries)
 	n.commit()
 }
 
@@ -159,30 +159,30 @@ func (n *node) caughtUp() {
 	}
 	n.become(CatchingUp)
 
-	as := n.replicate
-	still := func(s State, do func()) func() {
+	term := n.term
+	ifStillIn := func(s State, do func()) func() {
 		return func() {
-			if n.replicate == as && n.state == s {
+			if n.term == term && n.state == s {
 				do()
 			}
 		}
 	}
-	last := func() {
-		n.slave = true
+	becomeSlave := func() {
+		n.wasSlave = true
 		n.become(Slave)
 	}
 
-	n.after(n.world.randomTime(catchingUp), still(CatchingUp, func() {
+	n.after(n.world.randomTime(catchUpDelay), ifStillIn(CatchingUp, func() {
 		switch {
 		case n.readOnly:
 			n.become(ReadOnlyReplica)
 		case !n.votes:
 			n.become(Clone)
-		case n.slave:
-			last()
+		case n.wasSlave:
+			becomeSlave()
 		default:
 			n.become(Clone)
-			n.after(n.world.randomTime(catchingUp), still(Clone, last))
+			n.after(n.world.randomTime(catchUpDelay), ifStillIn(Clone, becomeSlave))
 		}
 	}))
 }
@@ -201,17 +201,17 @@ func (w *World) RolledBack() []store.Record {
 		kept[e] = true
 	}
 
-	var gone []store.Record
-	for _, e := range w.publishedAlone {
+	var lost []store.Record
+	for _, e := range w.publishedUncommitted {
 		if kept[e] {
 			continue
 		}
 		kept[e] = true // only once
 		for i := range e.Records {
 			if e.Records[i].Kind == store.Event {
-				gone = append(gone, e.Records[i])
+				lost = append(lost, e.Records[i])
 			}
 		}
 	}
-	return gone
+	return lost
 }

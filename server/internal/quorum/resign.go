@@ -3,9 +3,9 @@ package quorum
 import "time"
 
 const (
-	resignCheck = 5 * time.Millisecond // how often a resigning leader checks whether its log is committed
+	resignCheckInterval = 5 * time.Millisecond // how often a resigning leader checks whether its log is committed
 	// resignPatience is how long a resigning leader waits for its log to be committed. Its writes time out before then.
-	resignPatience = 3 * time.Second
+	resignTimeout = 3 * time.Second
 )
 
 // Resign makes a leader stop accepting writes and step down once its log is committed. It may win the next election
@@ -16,19 +16,19 @@ func (w *World) Resign(id int) {
 		return
 	}
 	n.resigning, n.replaced = true, true
-	n.finishResignation(n.replicate, w.now.Add(resignPatience))
+	n.finishResignation(n.term, w.now.Add(resignTimeout))
 }
 
 // finishResignation makes a resigning leader step down once its log is committed or the deadline has passed. The node
 // then starts an election if it can see a majority.
 func (n *node) finishResignation(term uint64, deadline time.Time) {
-	n.after(resignCheck, func() {
+	n.after(resignCheckInterval, func() {
 		switch {
-		case n.replicate != term:
+		case n.term != term:
 		case n.committed < len(n.log) && n.world.now.Before(deadline):
 			n.finishResignation(term, deadline)
 		default:
-			if n.stepDown(); n.majority() {
+			if n.stepDown(); n.seesMajority() {
 				n.coordinate()
 			}
 		}
@@ -52,7 +52,7 @@ func (w *World) Promote(id int) (done bool) {
 
 		switch {
 		case !w.InTouch(id, other.id):
-			n.giveUpOn(other)
+			n.declareDead(other)
 		case other.state == PreMaster:
 			return false
 		case other.leads && (leader == nil || other.epoch.Ballot > leader.epoch.Ballot):
@@ -61,7 +61,7 @@ func (w *World) Promote(id int) (done bool) {
 	}
 
 	switch {
-	case n.promised > n.done: // an election is in progress
+	case n.promised > n.decided: // an election is in progress
 	case w.Leads(id):
 		return n.announce()
 	case leader == nil || n.state == Unknown:
@@ -75,8 +75,8 @@ func (w *World) Promote(id int) (done bool) {
 // EndPromotion ends the advantage that Promote gives a node in elections.
 func (w *World) EndPromotion() { w.promoted = nil }
 
-// giveUpOn makes all nodes that n can reach treat an unreachable leader as dead, without waiting for their timeouts.
-func (n *node) giveUpOn(leader *node) {
+// declareDead makes all nodes that n can reach treat an unreachable leader as dead, without waiting for their timeouts.
+func (n *node) declareDead(leader *node) {
 	for _, other := range n.world.nodes {
 		if m := other.view[leader.id]; n.world.InTouch(n.id, other.id) && m.Alive && m.State == Master {
 			other.handleLoss(leader)
@@ -102,17 +102,17 @@ func (n *node) announce() (known bool) {
 	for _, other := range w.nodes {
 		if !known && other != n && w.InTouch(n.id, other.id) {
 			n.sendGossip(other, true)
-			other.joinAtOnce()
+			other.joinNow()
 		}
 	}
 	return known
 }
 
-// joinAtOnce makes a node without a leader join the cluster right away by starting an election. It does nothing if a
+// joinNow makes a node without a leader join the cluster right away by starting an election. It does nothing if a
 // reachable node is already in an election.
-func (n *node) joinAtOnce() {
+func (n *node) joinNow() {
 	for _, other := range n.world.nodes {
-		if n.world.InTouch(n.id, other.id) && other.promised > other.done {
+		if n.world.InTouch(n.id, other.id) && other.promised > other.decided {
 			return
 		}
 	}

@@ -36,7 +36,7 @@ func TestPromoteInAnyState(t *testing.T) {
 				proposed = append(proposed, b.do(random.IntN(9), random.IntN(size))...)
 				b.run(time.Duration([]int{0, 1, 3, 50, 500, 3000, 12000}[random.IntN(7)]) * time.Millisecond)
 			}
-			id, began, published := random.IntN(size), b.now, len(b.world.publishedAlone)
+			id, began, published := random.IntN(size), b.now, len(b.world.publishedUncommitted)
 			for b.canLead(id) && !b.world.Promote(id) {
 				require.Less(t, b.now.Sub(began), 8*time.Second, "seed %d", seed)
 				for other := range size {
@@ -49,7 +49,7 @@ func TestPromoteInAnyState(t *testing.T) {
 			b.world.EndPromotion()
 			if b.canLead(id) {
 				require.Equal(t, id, b.leader(), "seed %d", seed)
-				require.Len(t, b.world.publishedAlone, published, "seed %d", seed)
+				require.Len(t, b.world.publishedUncommitted, published, "seed %d", seed)
 				e := b.propose(id)
 				b.run(4 * time.Second)
 				require.Contains(t, b.history, e, "seed %d", seed)
@@ -74,7 +74,7 @@ func TestSimultaneousElectionsDoNotWaitForATimeout(t *testing.T) {
 					n.coordinate()
 				}
 			}
-			b.run(electionPatience / 2)
+			b.run(electionTimeout / 2)
 			require.NotContains(t, []int{old, nobody}, b.leader(), "%d nodes, seed %d", size, seed)
 		}
 	}

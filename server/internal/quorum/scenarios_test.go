@@ -7,8 +7,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// slowLine makes messages from one node to another take a time.
-func (b *bench) slowLine(from, to int, d time.Duration) {
+// slowLink makes messages from one node to another take a time.
+func (b *bench) slowLink(from, to int, d time.Duration) {
 	b.world.latency = func(f, t int) time.Duration {
 		if f == from && t == to {
 			return d
@@ -26,10 +26,10 @@ func TestADeposedLeaderCommitsNothing(t *testing.T) {
 		b.run(3 * time.Second)
 		old := b.leader()
 		by, third := (old+1)%3, (old+2)%3
-		b.slowLine(old, by, 50*time.Millisecond) // its own promise arrives after the election
+		b.slowLink(old, by, 50*time.Millisecond) // its own promise arrives after the election
 		b.world.nodes[by].coordinate()
 		b.run(linkDelay)
-		require.Equal(t, b.world.nodes[by].round, b.world.nodes[third].promised)
+		require.Equal(t, b.world.nodes[by].coordinating, b.world.nodes[third].promised)
 		lost := b.propose(old)
 		b.run(30 * time.Millisecond)
 		require.NotEqual(t, old, b.world.nodes[third].leader)
@@ -49,10 +49,10 @@ func TestALeaderThatPromisesStays(t *testing.T) {
 		old := b.leader()
 		by, third := (old+1)%3, (old+2)%3
 		b.world.Prefer(by, 1)
-		b.slowLine(by, third, 50*time.Millisecond) // it is not asked, and takes entries from the leader
+		b.slowLink(by, third, 50*time.Millisecond) // it is not asked, and takes entries from the leader
 		b.world.nodes[by].coordinate()
 		b.run(linkDelay)
-		require.Equal(t, b.world.nodes[by].round, b.world.nodes[old].promised)
+		require.Equal(t, b.world.nodes[by].coordinating, b.world.nodes[old].promised)
 		e := b.propose(old)
 		b.run(2 * linkDelay)
 		require.Same(t, e, b.history[len(b.history)-1])
@@ -62,9 +62,9 @@ func TestALeaderThatPromisesStays(t *testing.T) {
 	}
 }
 
-// TestWhoIsElectedAndPromisesLeadsNot checks an elected node that makes a promise for the next election before it
-// begins to lead. It must not begin, because that election does not know what it would write.
-func TestWhoIsElectedAndPromisesLeadsNot(t *testing.T) {
+// TestAnElectedNodeThatPromisesAgainDoesNotLead checks an elected node that makes a promise for the next election
+// before it begins to lead. It must not begin, because that election does not know what it would write.
+func TestAnElectedNodeThatPromisesAgainDoesNotLead(t *testing.T) {
 	t.Parallel()
 	for seed := range uint64(20) {
 		b := newBench(t, 3, seed)
@@ -75,14 +75,14 @@ func TestWhoIsElectedAndPromisesLeadsNot(t *testing.T) {
 		b.world.nodes[next].leaderGone = true
 		b.world.Prefer(next, 1)
 		b.world.nodes[next].coordinate()
-		b.run(2*linkDelay + answersTime)
+		b.run(2*linkDelay + promiseWait)
 		require.Equal(t, PreMaster, b.world.Status(next).State)
 		b.world.Prefer(third, 2)
 		b.world.nodes[third].coordinate()
 		b.run(linkDelay)
-		b.slowLine(third, next, 2*beingElected.most) // it does not know the result yet
+		b.slowLink(third, next, 2*takeoverDelay.longest) // it does not know the result yet
 		b.until(func() bool { return b.world.nodes[third].leads })
-		b.run(8 * beingElected.most)
+		b.run(8 * takeoverDelay.longest)
 		require.Equal(t, third, b.leader(), "seed %d", seed)
 		for ballot, leader := range b.leaders {
 			require.NotEqual(t, next, leader, "it leads by ballot %d", ballot)
@@ -90,7 +90,7 @@ func TestWhoIsElectedAndPromisesLeadsNot(t *testing.T) {
 	}
 }
 
-// TestWhatAnEarlierLeaderSpreadIsNotCountedAlone: an entry of an earlier epoch may be in most logs, and another one
+// TestEntriesOfAnEarlierEpochAreNotCommittedAlone: an entry of an earlier epoch may be in most logs, and another one
 // that was elected later be in the newest one all the same. So it counts only with one of the leader's own behind it.
 //
 //	node 0   1 x      -> leads 3: x counts no more than 1 has heard of epoch 3
@@ -98,7 +98,7 @@ func TestWhoIsElectedAndPromisesLeadsNot(t *testing.T) {
 //	node 2   1        -> 1 x 3
 //	node 3   1 2      -> leads 4 with 1 and 4: x is gone
 //	node 4   1
-func TestWhatAnEarlierLeaderSpreadIsNotCountedAlone(t *testing.T) {
+func TestEntriesOfAnEarlierEpochAreNotCommittedAlone(t *testing.T) {
 	t.Parallel()
 	for seed := range uint64(20) {
 		b := newBench(t, 5, seed)
@@ -179,21 +179,21 @@ func TestACoordinatorIsLost(t *testing.T) {
 	}
 }
 
-// TestAReplicaThatHearsNothingOfAnElection checks a replica whose old leader is still alive. The new leader tells it
+// TestAReplicaThatMissesAnElection checks a replica whose old leader is still alive. The new leader tells it
 // when it learns whom the replica follows.
-func TestAReplicaThatHearsNothingOfAnElection(t *testing.T) {
+func TestAReplicaThatMissesAnElection(t *testing.T) {
 	t.Parallel()
 	for seed := range uint64(20) {
 		b := newBench(t, 5, seed)
 		b.run(3 * time.Second)
 		old := b.leader()
 		by, deaf := (old+1)%5, (old+2)%5
-		b.slowLine(old, by, 50*time.Millisecond)
+		b.slowLink(old, by, 50*time.Millisecond)
 		b.world.Cut(deaf)
 		b.world.nodes[by].coordinate()
-		b.run(2*linkDelay + answersTime + linkDelay)
+		b.run(2*linkDelay + promiseWait + linkDelay)
 		b.world.Heal()
-		require.Less(t, b.world.nodes[deaf].promised, b.world.nodes[by].done)
+		require.Less(t, b.world.nodes[deaf].promised, b.world.nodes[by].decided)
 		b.run(10 * time.Second)
 		require.NotEqual(t, old, b.leader())
 		require.Equal(t, b.leader(), b.world.Status(deaf).Leader, "seed %d", seed)

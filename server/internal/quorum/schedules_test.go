@@ -69,9 +69,9 @@ func (b *bench) settle(proposed []*Entry) {
 	}
 }
 
-// TestWhatIsCommittedStays does random things to the nodes, but never removes their disks. Committed entries stay, and
-// in the end all nodes agree.
-func TestWhatIsCommittedStays(t *testing.T) {
+// TestCommittedEntriesSurviveFaults does random things to the nodes, but never removes their disks. Committed entries
+// stay, and in the end all nodes agree.
+func TestCommittedEntriesSurviveFaults(t *testing.T) {
 	t.Parallel()
 	rapid.Check(t, func(t *rapid.T) {
 		size := rapid.SampledFrom([]int{1, 2, 3, 3, 3, 5}).Draw(t, "nodes")
@@ -116,7 +116,7 @@ func TestElectionsInARow(t *testing.T) {
 			default:
 				if leader != nobody {
 					b.world.Pause(leader)
-					b.run(leaderPatience)
+					b.run(leaderTimeout)
 				}
 			}
 			b.untilBallot(4 * time.Second)

@@ -22,17 +22,17 @@ type Host interface {
 // World simulates a cluster. It is not safe for concurrent use. After any call that changes its state, Next returns the
 // time at which to call Advance.
 type World struct {
-	host           Host
-	now            time.Time
-	random         *rand.Rand
-	size           int // is the number of voting nodes
-	nodes          []*node
-	onlyCommitted  bool // stops deposed leaders from publishing uncommitted entries
-	keepOldLeader  bool // makes followers without a majority keep waiting for their lost leader
-	events         eventHeap
-	order          uint64
-	publishedAlone []*Entry // lists the entries that deposed leaders published uncommitted
-	promoted       *node    // is the node that wins elections against nodes with the same log, or nil
+	host                 Host
+	now                  time.Time
+	random               *rand.Rand
+	size                 int // the number of voting nodes
+	nodes                []*node
+	onlyCommitted        bool // stops deposed leaders from publishing uncommitted entries
+	keepOldLeader        bool // makes followers without a majority keep waiting for their lost leader
+	events               eventHeap
+	order                uint64
+	publishedUncommitted []*Entry // lists the entries that deposed leaders published uncommitted
+	promoted             *node    // the node that wins elections against nodes with the same log, or nil
 	// latency returns how long a message between two nodes takes. It is linkDelay unless a test changes it.
 	latency func(from, to int) time.Duration
 }
@@ -73,31 +73,31 @@ const (
 	linkDelay = time.Millisecond
 	// A paused node keeps its connections open, so its peers declare it dead only after a timeout. The timeout is
 	// longer if the paused node is their leader.
-	replicaPatience = 1200 * time.Millisecond
-	leaderPatience  = 10 * time.Second
+	replicaTimeout = 1200 * time.Millisecond
+	leaderTimeout  = 10 * time.Second
 
-	gossipInterval   = time.Second
-	gossipAtFirst    = 100 * time.Millisecond // the shorter gossip interval right after a node starts
-	gossipFirstTimes = 20
+	gossipInterval        = time.Second
+	initialGossipInterval = 100 * time.Millisecond // the shorter gossip interval right after a node starts
+	initialGossipRounds   = 20
 
-	answersTime      = 5 * time.Millisecond // how long an election waits for more replies after a majority
-	electionPatience = time.Second
-	subscribeAgain   = 100 * time.Millisecond
-	quorumGrace      = 2800 * time.Millisecond
+	promiseWait         = 5 * time.Millisecond // how long an election waits for more replies after a majority
+	electionTimeout     = time.Second
+	resubscribeInterval = 100 * time.Millisecond
+	quorumGrace         = 2800 * time.Millisecond
 )
 
-// span is the range from which a random delay is drawn.
-type span struct{ least, most time.Duration }
+// delayRange is the range from which a random delay is drawn.
+type delayRange struct{ shortest, longest time.Duration }
 
 // These are the ranges of the simulation's random delays.
 var (
-	deadSeen     = span{21 * time.Millisecond, 268 * time.Millisecond} // time to notice that a peer is down
-	electing     = span{20 * time.Millisecond, 1200 * time.Millisecond}
-	joining      = span{300 * time.Millisecond, 900 * time.Millisecond} // election delay if no leader is visible
-	rejoining    = span{2 * time.Second, 3 * time.Second}               // election delay if a leader is visible
-	beingElected = span{10 * time.Millisecond, 100 * time.Millisecond}
-	subscribing  = span{10 * time.Millisecond, 60 * time.Millisecond}
-	catchingUp   = span{10 * time.Millisecond, 40 * time.Millisecond}
+	detectionDelay = delayRange{21 * time.Millisecond, 268 * time.Millisecond} // time to notice that a peer is down
+	electionDelay  = delayRange{20 * time.Millisecond, 1200 * time.Millisecond}
+	joinDelay      = delayRange{300 * time.Millisecond, 900 * time.Millisecond} // election delay if there is no leader
+	rejoinDelay    = delayRange{2 * time.Second, 3 * time.Second}               // election delay if there is a leader
+	takeoverDelay  = delayRange{10 * time.Millisecond, 100 * time.Millisecond}
+	subscribeDelay = delayRange{10 * time.Millisecond, 60 * time.Millisecond}
+	catchUpDelay   = delayRange{10 * time.Millisecond, 40 * time.Millisecond}
 )
 
 // New returns a cluster whose nodes are all down. The seed determines all random delays and IDs.
@@ -124,7 +124,7 @@ func (w *World) KeepOldLeader() { w.keepOldLeader = true }
 func (w *World) Add(readOnly bool) int {
 	n := &node{
 		world: w, id: len(w.nodes), votes: len(w.nodes) < w.size, readOnly: readOnly,
-		promised: -1, done: -1, round: -1, leader: nobody, group: 0,
+		promised: -1, decided: -1, coordinating: -1, leader: nobody, partition: 0,
 	}
 	w.nodes = append(w.nodes, n)
 
@@ -185,24 +185,24 @@ func (w *World) Advance(now time.Time) {
 	}
 }
 
-func (w *World) at(after time.Duration, do func()) {
+func (w *World) schedule(after time.Duration, do func()) {
 	w.order++
 	heap.Push(&w.events, event{w.now.Add(after), w.order, do})
 }
 
 // randomTime returns a uniformly distributed duration from the range s.
-func (w *World) randomTime(s span) time.Duration {
-	return s.least + time.Duration(w.random.Int64N(int64(s.most-s.least)+1))
+func (w *World) randomTime(s delayRange) time.Duration {
+	return s.shortest + time.Duration(w.random.Int64N(int64(s.longest-s.shortest)+1))
 }
 
 // mostlyShortTime returns a random duration from the range s, skewed so that half the results are in its lowest eighth.
-func (w *World) mostlyShortTime(s span) time.Duration {
+func (w *World) mostlyShortTime(s delayRange) time.Duration {
 	f := w.random.Float64()
-	return s.least + time.Duration(f*f*f*float64(s.most-s.least))
+	return s.shortest + time.Duration(f*f*f*float64(s.longest-s.shortest))
 }
 
 // connected reports whether two nodes are in the same network partition.
-func (w *World) connected(a, b *node) bool { return a.group == b.group }
+func (w *World) connected(a, b *node) bool { return a.partition == b.partition }
 
 // send simulates a message between two nodes by calling do after the network latency. The message is lost if the nodes
 // are partitioned, or if the receiver is down or has restarted. A paused receiver gets it after resuming.
@@ -211,16 +211,16 @@ func (w *World) send(from, to *node, do func()) {
 		return
 	}
 
-	began := to.starts
-	w.at(w.latency(from.id, to.id), func() {
-		if !w.connected(from, to) || !to.up || to.starts != began {
+	starts := to.starts
+	w.schedule(w.latency(from.id, to.id), func() {
+		if !w.connected(from, to) || !to.up || to.starts != starts {
 			return
 		}
 		if to.paused {
 			if !from.view[to.id].Alive { // the sender considers the receiver dead and has closed the connection
 				return
 			}
-			to.held = append(to.held, held{from, do})
+			to.postponed = append(to.postponed, postponedCall{from, do})
 			return
 		}
 		do()
@@ -237,20 +237,20 @@ func (w *World) Send(from, to int, do func()) {
 // after calls do after a delay, unless the node has stopped or restarted by then. If the node is paused, the call is
 // postponed until it resumes.
 func (n *node) after(after time.Duration, do func()) {
-	began := n.starts
-	n.world.at(after, func() {
+	starts := n.starts
+	n.world.schedule(after, func() {
 		switch {
-		case !n.up || n.starts != began:
+		case !n.up || n.starts != starts:
 		case n.paused:
-			n.held = append(n.held, held{n, do})
+			n.postponed = append(n.postponed, postponedCall{n, do})
 		default:
 			do()
 		}
 	})
 }
 
-// held is a message or timer callback that is postponed until a paused node resumes.
-type held struct {
+// postponedCall is a message or timer callback that is postponed until a paused node resumes.
+type postponedCall struct {
 	from *node
 	do   func()
 }

@@ -106,9 +106,9 @@ func TestTimesOfAFailover(t *testing.T) {
 	}
 }
 
-// TestALeaderWithoutReplicasGivesUp checks that this takes some seconds, and that what it accepted meanwhile is not
+// TestALeaderWithoutReplicasStepsDown checks that this takes some seconds, and that what it accepted meanwhile is not
 // committed.
-func TestALeaderWithoutReplicasGivesUp(t *testing.T) {
+func TestALeaderWithoutReplicasStepsDown(t *testing.T) {
 	t.Parallel()
 	b := newBench(t, 3, 1)
 	b.run(3 * time.Second)
@@ -121,7 +121,7 @@ func TestALeaderWithoutReplicasGivesUp(t *testing.T) {
 	b.run(quorumGrace)
 	require.Equal(t, Master, b.world.Status(leader).State)
 	lost := b.propose(leader)
-	b.run(deadSeen.most)
+	b.run(detectionDelay.longest)
 	require.Equal(t, Unknown, b.world.Status(leader).State)
 	require.NotContains(t, b.history, lost)
 	b.run(10 * time.Second)
@@ -167,13 +167,13 @@ func TestAPausedLeader(t *testing.T) {
 	b.run(3 * time.Second)
 	old := b.leader()
 	b.world.Pause(old)
-	b.run(leaderPatience - time.Millisecond)
+	b.run(leaderTimeout - time.Millisecond)
 	require.Equal(t, old, b.leader())
 	b.world.Resume(old)
 	b.run(time.Second)
 	require.Empty(t, b.steady(), "nobody has noticed")
 	b.world.Pause(old)
-	b.run(leaderPatience + 3*time.Second)
+	b.run(leaderTimeout + 3*time.Second)
 	require.NotEqual(t, old, b.leader())
 	b.world.Resume(old)
 	require.Equal(t, Master, b.world.Status(old).State, "it does not know yet")

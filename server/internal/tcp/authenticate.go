@@ -28,7 +28,7 @@ const (
 type identity struct {
 	// hasDefault is set once the client has sent credentials with Authenticate, even if they were wrong.
 	hasDefault bool
-	standard   credentials // applies to requests that carry no credentials
+	defaults   credentials // applies to requests that carry no credentials
 	// authenticated is the user who signed in with the Authenticate command. The sign-in stays valid for this
 	// connection even if the account is later changed or deleted.
 	authenticated *access.User
@@ -40,8 +40,8 @@ type identity struct {
 // credentials holds a login and password, along with the cached result of checking them.
 type credentials struct {
 	login, password []byte
-	user            *access.User // is nil if the credentials were wrong
-	changes         uint64       // is the version of the user accounts at the time of the check
+	user            *access.User // nil if the credentials were wrong
+	version         uint64       // the version of the user accounts at the time of the check
 }
 
 // matches reports whether login and password equal the stored credentials. It compares them in constant time.
@@ -63,17 +63,17 @@ func (c *session) user(f *messages.Frame) (*access.User, error) {
 		return nil, users.ErrUnauthorized
 	case id.hasDefault:
 		// Authenticate has failed. Versions up to 5.0 recheck its credentials with each request.
-		return c.verifyCredentials(&id.standard, id.standard.login, id.standard.password)
+		return c.verifyCredentials(&id.defaults, id.defaults.login, id.defaults.password)
 	}
 	return c.server.users.Anonymous(), nil
 }
 
 // verifyCredentials checks a login and password and returns their user. It caches a successful check in memo until any
 // user account changes.
-func (c *session) verifyCredentials(memo *credentials, login, password []byte) (*access.User, error) {
-	changes := c.server.users.Version()
-	if memo.user != nil && memo.changes == changes && memo.matches(login, password) {
-		return memo.user, nil
+func (c *session) verifyCredentials(cache *credentials, login, password []byte) (*access.User, error) {
+	version := c.server.users.Version()
+	if cache.user != nil && cache.version == version && cache.matches(login, password) {
+		return cache.user, nil
 	}
 
 	u, err := c.server.users.SignIn(dotnet.DecodeUTF8(string(login)), dotnet.DecodeUTF8(string(password)))
@@ -81,9 +81,9 @@ func (c *session) verifyCredentials(memo *credentials, login, password []byte) (
 		return nil, err
 	}
 
-	memo.login = append(memo.login[:0], login...)
-	memo.password = append(memo.password[:0], password...)
-	memo.user, memo.changes = u, changes
+	cache.login = append(cache.login[:0], login...)
+	cache.password = append(cache.password[:0], password...)
+	cache.user, cache.version = u, version
 	return u, nil
 }
 
@@ -97,9 +97,9 @@ func (c *session) authenticate(f *messages.Frame) {
 
 	id := &c.identity
 	id.hasDefault, id.authenticated = true, nil
-	id.standard = credentials{login: bytes.Clone(f.Login), password: bytes.Clone(f.Password)}
+	id.defaults = credentials{login: bytes.Clone(f.Login), password: bytes.Clone(f.Password)}
 
-	u, err := c.verifyCredentials(&id.standard, f.Login, f.Password)
+	u, err := c.verifyCredentials(&id.defaults, f.Login, f.Password)
 	if err == nil {
 		id.authenticated = u
 		c.sendText(messages.Authenticated, f.ID, "")

@@ -14,10 +14,10 @@ import (
 // idleAfter is how long a previously active client must go without a request before its connection can be evicted.
 const idleAfter = time.Minute
 
-// textNoRoom is the error sent to a client whose connection exceeds the connection limit.
-const textNoRoom = "The server has reached its limit of 1,000 connections. Close some of them and retry."
+// textConnectionLimit is the error sent to a client whose connection exceeds the connection limit.
+const textConnectionLimit = "The server has reached its limit of 1,000 connections. Close some of them and retry."
 
-var errMakesRoom = errors.New("idle connection evicted because the connection limit was reached")
+var errEvicted = errors.New("idle connection evicted because the connection limit was reached")
 
 // serveConn starts a session for a new connection. At the connection limit, it evicts the connection that has been idle
 // longest. If none is idle, a few extra connections are allowed for health checks only, and any more are closed.
@@ -26,24 +26,24 @@ func (s *Server) serveConn(conn net.Conn) {
 
 	s.mu.Lock()
 	a := core.Admit(s.sessions, s.idlest)
-	c.spare = a.Spare
-	refused := a.Refused || s.closed
-	if !refused {
+	c.overLimit = a.Spare
+	rejected := a.Refused || s.closed
+	if !rejected {
 		s.sessions[c] = struct{}{}
 	}
 	s.mu.Unlock()
 
 	if a.Full {
-		if times, due := s.full.Happened(); due {
+		if times, due := s.limitLog.Happened(); due {
 			s.log.LogAttrs(context.Background(), slog.LevelWarn, "too many connections",
 				slog.String("addr", c.addr), slog.Int("limit", core.MaxConnections), slog.Int("times", times))
 		}
 	}
 	if a.Evicted != nil {
-		a.Evicted.end(errMakesRoom)
+		a.Evicted.end(errEvicted)
 	}
 
-	if refused {
+	if rejected {
 		_ = conn.Close()
 		return
 	}
@@ -59,7 +59,7 @@ func (s *Server) idlest() (idlest *session) {
 		switch {
 		case !c.gotFrame.Load() && idle >= core.UnusedAfter:
 			idle += firstFrameDeadline + idleAfter // connections that never sent a frame are evicted first
-		case c.follows.Load() || idle < idleAfter:
+		case c.hasSubscribed.Load() || idle < idleAfter:
 			continue
 		}
 		if idle > longest {
@@ -69,28 +69,29 @@ func (s *Server) idlest() (idlest *session) {
 	return idlest
 }
 
-// noteRequest records client activity, so that connections in use are not evicted as idle. Heartbeats do not count.
-func (c *session) noteRequest(command messages.Command) {
+// recordRequest records client activity, so that connections in use are not evicted as idle. Heartbeats do not count.
+func (c *session) recordRequest(command messages.Command) {
 	switch command {
 	case messages.HeartbeatRequest, messages.HeartbeatResponse:
 		return
 	case messages.SubscribeToStream, messages.FilteredSubscribeToStream, messages.ConnectToPersistentSubscription:
-		c.follows.Store(true)
+		c.hasSubscribed.Store(true)
 	default:
 	}
 	c.requests.Add(1)
 }
 
-// hasRoom reports whether the connection limit allows this session to serve a command. A connection over the limit is
-// restricted to health checks until enough other connections have closed. Only the read goroutine calls it.
-func (c *session) hasRoom(command messages.Command) bool {
+// withinConnectionLimit reports whether the connection limit allows this session to serve a command. A connection over
+// the limit is restricted to health checks until enough other connections have closed. Only the read goroutine calls
+// it.
+func (c *session) withinConnectionLimit(command messages.Command) bool {
 	// IdentifyClient gets here only when we imitate 3.9.3, which must reject it as an unknown command.
-	if !c.spare || command == messages.Ping || command == messages.IdentifyClient {
+	if !c.overLimit || command == messages.Ping || command == messages.IdentifyClient {
 		return true
 	}
 
 	c.server.mu.Lock()
 	defer c.server.mu.Unlock()
-	c.spare = !core.HasRoom(len(c.server.sessions))
-	return !c.spare
+	c.overLimit = !core.HasRoom(len(c.server.sessions))
+	return !c.overLimit
 }

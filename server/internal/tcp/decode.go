@@ -13,7 +13,7 @@ import (
 // shape lists the field types of a protobuf request, so that we can validate it as strictly as EventStoreDB does. A
 // request is invalid if a known field has the wrong wire type, a boolean is neither 0 nor 1, or an int32 overflows.
 type shape struct {
-	fields [17]kind // is indexed by field number
+	fields [17]kind // indexed by field number
 	nested *shape   // describes the embedded messages, if there are any
 }
 
@@ -63,10 +63,10 @@ func (s *shape) fits(b []byte, lenient bool) bool {
 type fields struct {
 	rest    []byte
 	lenient bool // disables the range checks of numbers and booleans
-	bad     bool // is set when an invalid field is found
+	bad     bool // set when an invalid field is found
 	number  int
-	value   uint64 // is the current field's value if it is a number or a boolean
-	bytes   []byte // is the current field's value if it is length-delimited; it shares memory with the message
+	value   uint64 // the current field's value if it is a number or a boolean
+	bytes   []byte // the current field's value if it is length-delimited; it shares memory with the message
 }
 
 // next advances to the next known field. It returns false at the end of the message or at an invalid field.
@@ -81,7 +81,7 @@ func (f *fields) next(s *shape) bool {
 
 		if int(number) < len(s.fields) && s.fields[number] != unknown {
 			f.number = int(number)
-			f.bad = !f.take(s.fields[number], typ)
+			f.bad = !f.consumeValue(s.fields[number], typ)
 			return !f.bad
 		}
 
@@ -95,8 +95,8 @@ func (f *fields) next(s *shape) bool {
 	return false
 }
 
-// take consumes the value of the current field and reports whether it is valid for the expected type.
-func (f *fields) take(want kind, typ protowire.Type) bool {
+// consumeValue consumes the value of the current field and reports whether it is valid for the expected type.
+func (f *fields) consumeValue(want kind, typ protowire.Type) bool {
 	bytes := want == text || want == message
 	if bytes != (typ == protowire.BytesType) || !bytes && typ != protowire.VarintType {
 		return false

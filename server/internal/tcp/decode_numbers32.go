@@ -5,8 +5,8 @@ import (
 	"github.com/goeventstore/eventstore/server/internal/core"
 )
 
-// numbered describes the requests that contain an event number, for server versions that limit it to 32 bits.
-var numbered = map[messages.Command]*shape{
+// shapes32 describes the requests that contain an event number, for server versions that limit it to 32 bits.
+var shapes32 = map[messages.Command]*shape{
 	messages.WriteEvents:                  writeShape.with32(2),
 	messages.DeleteStream:                 deleteShape.with32(2),
 	messages.TransactionStart:             transactionStartShape.with32(2),
@@ -28,6 +28,6 @@ func (s *shape) with32(field int) *shape {
 // numbersFit reports whether the event numbers in a request are small enough for the imitated server version. A true
 // result does not mean that the rest of the request is valid.
 func numbersFit(d *core.Rules, f *messages.Frame) bool {
-	s := numbered[f.Command]
+	s := shapes32[f.Command]
 	return !d.Numbers32 || s == nil || s.fits(f.Body, false)
 }

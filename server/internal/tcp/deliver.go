@@ -11,8 +11,8 @@ import (
 const (
 	// deliverLimit is the soft limit on the bytes of subscription events in one socket write. Replies do not count.
 	deliverLimit = 256 << 10
-	// deliverTurn is the soft limit on one subscription's bytes per socket write, so that it cannot starve the rest.
-	deliverTurn = 64 << 10
+	// deliverLimitPerSubscription keeps one busy subscription from filling a socket write and starving the rest.
+	deliverLimitPerSubscription = 64 << 10
 )
 
 // markDirty queues a subscription to be checked for new events. It returns false if the subscription is already queued
@@ -28,7 +28,7 @@ func (o *output) markDirty(sub *subscription) bool {
 
 // dirtyQueue is a FIFO queue of the subscriptions that may have events to deliver.
 type dirtyQueue struct {
-	first, last *subscription // are the ends of a list linked through nextDirty
+	first, last *subscription // the ends of a list linked through nextDirty
 	length      int
 }
 
@@ -68,7 +68,7 @@ func (c *session) deliverAll(b *batch, view func() core.View) error {
 		}
 
 		if more {
-			c.markAgain(sub)
+			c.requeue(sub)
 		}
 		if sub.filter.TurnIsOver() { // a slow filter must not delay replies and heartbeats
 			break
@@ -88,9 +88,9 @@ func (o *output) takeDirty() *subscription {
 	return sub
 }
 
-// markAgain requeues a subscription that has more events to deliver. No wake-up is needed, because the write goroutine
+// requeue requeues a subscription that has more events to deliver. No wake-up is needed, because the write goroutine
 // checks the queue before it sleeps.
-func (c *session) markAgain(sub *subscription) {
+func (c *session) requeue(sub *subscription) {
 	c.out.mu.Lock()
 	c.out.markDirty(sub)
 	c.out.mu.Unlock()
@@ -102,9 +102,9 @@ func (c *session) deliver(sub *subscription, v core.View, b *batch) (more bool, 
 		return c.deliverMessages(sub.consumer, b)
 	}
 
-	limit := min(deliverLimit, len(b.events)+deliverTurn)
+	limit := min(deliverLimit, len(b.events)+deliverLimitPerSubscription)
 	narrow := c.numbers32()
-	var failed, filterErr error
+	var encodeErr, filterErr error
 
 	sub.filter.BeginTurn()
 	yield := func(r *store.Record) bool {
@@ -116,48 +116,48 @@ func (c *session) deliver(sub *subscription, v core.View, b *batch) (more bool, 
 			return true
 		}
 
-		picked := sub.stream != "" || !c.server.dialect.HiddenFromAll(r.Stream)
-		if picked {
-			if picked, filterErr = sub.filter.Picks(r); filterErr != nil {
+		matched := sub.stream != "" || !c.server.dialect.HiddenFromAll(r.Stream)
+		if matched {
+			if matched, filterErr = sub.filter.Picks(r); filterErr != nil {
 				return false
 			}
 		}
-		if picked {
+		if matched {
 			var out core.Resolved
-			if out, failed = v.EventForSubscription(r, sub.resolve, narrow); failed != nil {
+			if out, encodeErr = v.EventForSubscription(r, sub.resolve, narrow); encodeErr != nil {
 				return false
 			}
-			b.events, failed = appendAppeared(b.events, sub.id, &out, r.Position())
+			b.events, encodeErr = appendAppeared(b.events, sub.id, &out, r.Position())
 		}
 
 		sub.advance(r)
-		if failed == nil {
-			b.events, failed = sub.appendCheckpoint(b.events, r.Position())
+		if encodeErr == nil {
+			b.events, encodeErr = sub.appendCheckpoint(b.events, r.Position())
 		}
-		return failed == nil
+		return encodeErr == nil
 	}
 
 	switch {
 	case sub.stream == "":
-		err = v.LendingStore().Log(sub.place, v.At, yield)
+		err = v.LendingStore().Log(sub.position, v.At, yield)
 		if err == nil && !more {
-			sub.place = store.Position{Commit: v.At + 1}
+			sub.position = store.Position{Commit: v.At + 1}
 		}
 	case sub.number != noNumber:
 		err = v.LendingStore().Events(sub.stream, sub.number, messages.DeletedNumber, v.At, yield)
 	}
 
 	if filterErr != nil {
-		b.events, failed = sub.appendFailure(b.events, filterErr)
+		b.events, encodeErr = sub.appendFailure(b.events, filterErr)
 	}
-	return more, cmp.Or(err, failed)
+	return more, cmp.Or(err, encodeErr)
 }
 
 // advance moves the cursor of the subscription past an event.
 func (sub *subscription) advance(r *store.Record) {
 	switch {
 	case sub.stream == "":
-		sub.place = r.Position().Next()
+		sub.position = r.Position().Next()
 	case r.Number == store.DeletedNumber:
 		sub.number = noNumber
 	default:

@@ -24,7 +24,7 @@ func TestTransactionIsDelivered(t *testing.T) {
 	}
 	c := &session{server: &Server{dialect: new(core.Rules)}, out: newOutput(core.Generation41)}
 	c.version.Store(1)
-	deliver := func(sub *subscription) (places []store.Position) {
+	deliver := func(sub *subscription) (positions []store.Position) {
 		tip := m.Tip()
 		var b batch
 		_, err := c.deliver(sub, core.View{Store: m, At: tip.Commit, End: tip.End}, &b)
@@ -35,10 +35,10 @@ func TestTransactionIsDelivered(t *testing.T) {
 			require.NoError(t, err)
 			var e messages.ResolvedEvent
 			require.NoError(t, messages.DecodeAppeared(f.Body, nil, &e))
-			places = append(places, store.Position{Commit: e.Commit, Prepare: e.Prepare})
+			positions = append(positions, store.Position{Commit: e.Commit, Prepare: e.Prepare})
 			rest = rest[size:]
 		}
-		return places
+		return positions
 	}
 	all, one := &subscription{session: c}, &subscription{session: c, stream: "tx"}
 	pending(100, 110)
@@ -48,8 +48,8 @@ func TestTransactionIsDelivered(t *testing.T) {
 	require.NoError(t, m.Commit())
 	require.Equal(t, []store.Position{{Commit: 120, Prepare: 120}}, deliver(all))
 	require.Empty(t, deliver(one))
-	event("tx", 0, 140, 110, 150, deliverTurn)
-	event("tx", 1, 140, 130, 150, deliverTurn)
+	event("tx", 0, 140, 110, 150, deliverLimitPerSubscription)
+	event("tx", 1, 140, 130, 150, deliverLimitPerSubscription)
 	event("after", 0, 150, 150, 160, 0)
 	require.NoError(t, m.Commit())
 	require.Equal(t, []store.Position{{Commit: 140, Prepare: 110}}, deliver(all))
@@ -65,7 +65,7 @@ func TestTransactionIsDelivered(t *testing.T) {
 func TestAWriteLooksOnlyAtTheSubscriptionsThatItCarries(t *testing.T) {
 	m := store.NewMemory(100)
 	for number := range int64(2) {
-		e := messages.EventRecord{Stream: "s", Number: number, Data: make([]byte, deliverTurn)}
+		e := messages.EventRecord{Stream: "s", Number: number, Data: make([]byte, deliverLimitPerSubscription)}
 		at := 100 + 10*number
 		require.NoError(t, m.Stage(at+10, store.Record{Stream: "s", Number: number, Commit: at, Prepare: at, Encoded: e.AppendTo(nil)}))
 	}
@@ -94,7 +94,7 @@ func TestAWriteLooksOnlyAtTheSubscriptionsThatItCarries(t *testing.T) {
 }
 
 // The confirmation of such a subscription is in the next write, so its events must not be in this one.
-func TestAWriteLeavesOutSubscriptionsThatCameAfterItsBeginning(t *testing.T) {
+func TestAWriteOmitsSubscriptionsQueuedAfterItsStart(t *testing.T) {
 	c := &session{server: &Server{dialect: new(core.Rules)}, out: newOutput(core.Generation41)}
 	early, late := &subscription{stream: "s", number: noNumber, live: true}, &subscription{stream: "s", number: noNumber, live: true}
 	c.out.markDirty(early)

@@ -154,8 +154,8 @@ func (c *session) checkCredentials(f *messages.Frame) error {
 
 // handleRequest checks the connection limit and the credentials of a request, and then dispatches it.
 func (c *session) handleRequest(f *messages.Frame) error {
-	if !c.hasRoom(f.Command) {
-		return errProtocol{id: f.ID, text: textNoRoom}
+	if !c.withinConnectionLimit(f.Command) {
+		return errProtocol{id: f.ID, text: textConnectionLimit}
 	}
 
 	// Wrong credentials are reported before any other error, even for an unknown command.
@@ -178,22 +178,22 @@ func (c *session) dispatch(f *messages.Frame, u *access.User) error {
 	case s.serve == nil, s.filtered && !c.server.dialect.Filtered, !numbersFit(c.server.dialect, f):
 		c.badRequest(f, "")
 	default:
-		if refusal := c.refusal(f); refusal != nil && !c.denied(f, u) {
-			return c.sendMessage(messages.NotHandled, f.ID, refusal)
+		if rejection := c.rejection(f); rejection != nil && !c.denied(f, u) {
+			return c.sendMessage(messages.NotHandled, f.ID, rejection)
 		}
 		return s.serve(c, f, u)
 	}
 	return nil
 }
 
-// refusal returns a NotHandled reply if the node cannot serve the request in its current state, for example during
+// rejection returns a NotHandled reply if the node cannot serve the request in its current state, for example during
 // shutdown. Otherwise, it returns nil.
-func (c *session) refusal(f *messages.Frame) *pb.NotHandled {
+func (c *session) rejection(f *messages.Frame) *pb.NotHandled {
 	switch {
 	case c.server.node.IsShuttingDown() && f.Command != messages.Ping:
 		return &pb.NotHandled{Reason: pb.NotHandled_NotReady.Enum()}
-	case c.server.refuse != nil:
-		return c.server.refuse(f)
+	case c.server.reject != nil:
+		return c.server.reject(f)
 	default:
 		return nil
 	}
@@ -201,10 +201,10 @@ func (c *session) refusal(f *messages.Frame) *pb.NotHandled {
 
 // badRequest replies with BadRequest and leaves the connection open. The last argument, which is usually empty, becomes
 // the second line of the error message.
-func (c *session) badRequest(f *messages.Frame, second string) {
+func (c *session) badRequest(f *messages.Frame, detail string) {
 	c.log.LogAttrs(context.Background(), slog.LevelDebug, "bad request", slog.String("command", f.Command.String()))
 	c.sendText(messages.BadRequest, f.ID,
-		fmt.Sprintf("Could not unwrap network package for command %s.\n%s", commandName(c.server.dialect, f.Command), second))
+		fmt.Sprintf("Could not unwrap network package for command %s.\n%s", commandName(c.server.dialect, f.Command), detail))
 }
 
 // commandName returns the name of a command for error messages, or its number if the imitated server version lacks it.
@@ -220,15 +220,15 @@ func commandName(d *core.Rules, command messages.Command) string {
 	default:
 	}
 
-	name, isNodes := nodeCommands[command]
+	name, isNodeCommand := nodeCommands[command]
 	if renamed, ok := renamedCommands[command]; ok && d.Generation >= core.Generation20 {
-		name, isNodes, known = renamed, renamed != "", false
+		name, isNodeCommand, known = renamed, renamed != "", false
 	}
 
 	switch {
 	case known:
 		return command.String()
-	case isNodes:
+	case isNodeCommand:
 		return name
 	default:
 		return strconv.Itoa(int(command))

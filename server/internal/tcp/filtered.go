@@ -23,8 +23,9 @@ type filteredRequest interface {
 	GetFilter() *pb.Filter
 }
 
-// filtered decodes a request into m and returns its filter. It returns false if the request or the filter is invalid.
-func (c *session) filtered(s *shape, f *messages.Frame, m filteredRequest) (picked *core.Filter, ok bool) {
+// decodeFiltered decodes a request into m and returns its filter. It returns false if the request or the filter is
+// invalid.
+func (c *session) decodeFiltered(s *shape, f *messages.Frame, m filteredRequest) (filter *core.Filter, ok bool) {
 	if !c.decode(s, f, m) {
 		return nil, false
 	}
@@ -34,7 +35,7 @@ func (c *session) filtered(s *shape, f *messages.Frame, m filteredRequest) (pick
 // readFiltered handles a filtered read of $all, in either direction.
 func (c *session) readFiltered(f *messages.Frame, u *access.User) error {
 	var m pb.FilteredReadAllEvents
-	picked, ok := c.filtered(&filteredReadShape, f, &m)
+	filter, ok := c.decodeFiltered(&filteredReadShape, f, &m)
 	if !ok {
 		c.badRequest(f, "")
 		return nil
@@ -49,23 +50,23 @@ func (c *session) readFiltered(f *messages.Frame, u *access.User) error {
 		return c.sendAllPage(f, u, &read)
 	}
 
-	answer := messages.FilteredReadAllEventsForwardCompleted
+	replyCommand := messages.FilteredReadAllEventsForwardCompleted
 	if read.Backward {
-		answer = messages.FilteredReadAllEventsBackwardCompleted
+		replyCommand = messages.FilteredReadAllEventsBackwardCompleted
 	}
-	w := &core.Window{Filter: picked, Left: m.GetMaxSearchWindow()}
+	w := &core.Window{Filter: filter, Left: m.GetMaxSearchWindow()}
 	if w.Left <= 0 {
 		w.Left = read.Count
 	}
 
 	r := c.readAs(u)
-	return c.sendPage(r.AppendAllPage(messages.AppendFrameStart(c.out.newPage(), answer, f.ID, nil), &read, w))
+	return c.sendPage(r.AppendAllPage(messages.AppendFrameStart(c.out.newPage(), replyCommand, f.ID, nil), &read, w))
 }
 
 // subscribeFiltered starts a subscription that delivers only the events that match a filter.
 func (c *session) subscribeFiltered(f *messages.Frame, u *access.User) error {
 	var m pb.FilteredSubscribeToStream
-	picked, ok := c.filtered(&filteredSubscribeShape, f, &m)
+	filter, ok := c.decodeFiltered(&filteredSubscribeShape, f, &m)
 	if !ok {
 		c.badRequest(f, "")
 		return nil
@@ -78,7 +79,7 @@ func (c *session) subscribeFiltered(f *messages.Frame, u *access.User) error {
 
 	return c.subscribeTo(f, u, &subscription{
 		stream: dotnet.DecodeUTF8(m.GetEventStreamId()), resolve: m.GetResolveLinkTos(),
-		filter: picked, interval: max(m.GetCheckpointInterval(), 1),
+		filter: filter, interval: max(m.GetCheckpointInterval(), 1),
 	})
 }
 

@@ -20,7 +20,7 @@ type groupConsumer struct {
 
 	// The mutex of the session's output guards these fields.
 	waiting []delivery
-	dropped bool // is set when the group drops the consumer, so that the client is notified
+	dropped bool // set when the group drops the consumer, so that the client is notified
 
 	taken []delivery // holds the messages being sent; only the write goroutine uses it
 }
@@ -38,9 +38,9 @@ func (c *session) connectToGroup(f *messages.Frame, u *access.User) error {
 		return nil
 	}
 
-	stream, known := dotnet.DecodeUTF8(m.GetEventStreamId()), u != nil || c.server.node.Dialect.Generation < core.Generation20
-	if !known || !c.server.node.Access.Allowed(u, stream, access.Read) {
-		return c.dropped(f.ID, pb.SubscriptionDropped_AccessDenied)
+	stream, identified := dotnet.DecodeUTF8(m.GetEventStreamId()), u != nil || c.server.node.Dialect.Generation < core.Generation20
+	if !identified || !c.server.node.Access.Allowed(u, stream, access.Read) {
+		return c.sendDropped(f.ID, pb.SubscriptionDropped_AccessDenied)
 	}
 
 	consumer := &groupConsumer{}
@@ -69,9 +69,9 @@ func (c *session) connectToGroup(f *messages.Frame, u *access.User) error {
 	case err != nil:
 		return err
 	case result == groupservice.NoGroup:
-		return c.dropped(f.ID, pb.SubscriptionDropped_NotFound)
+		return c.sendDropped(f.ID, pb.SubscriptionDropped_NotFound)
 	case result == groupservice.GroupFull:
-		return c.dropped(f.ID, pb.SubscriptionDropped_SubscriberMaxCountReached)
+		return c.sendDropped(f.ID, pb.SubscriptionDropped_SubscriberMaxCountReached)
 	}
 	return nil
 }
@@ -98,8 +98,8 @@ func (c *session) groupConfirmation(stream, key string) (*pb.PersistentSubscript
 	return &pb.PersistentSubscriptionConfirmation{LastCommitPosition: &at, SubscriptionId: &key, LastEventNumber: &last}, nil
 }
 
-// dropped rejects a subscription request by sending SubscriptionDropped with the given reason.
-func (c *session) dropped(id messages.ID, reason pb.SubscriptionDropped_SubscriptionDropReason) error {
+// sendDropped rejects a subscription request by sending SubscriptionDropped with the given reason.
+func (c *session) sendDropped(id messages.ID, reason pb.SubscriptionDropped_SubscriptionDropReason) error {
 	return c.sendMessage(messages.SubscriptionDropped, id, &pb.SubscriptionDropped{Reason: &reason})
 }
 
@@ -139,8 +139,8 @@ func (consumer *groupConsumer) Drop() {
 // deliverMessages appends a consumer's buffered messages to b. It returns true if it stopped at the size limit, in
 // which case more messages may remain.
 func (c *session) deliverMessages(consumer *groupConsumer, b *batch) (more bool, err error) {
-	limit := min(deliverLimit, len(b.events)+deliverTurn)
-	narrow, counted := c.numbers32(), c.server.dialect.Generation > core.Generation394
+	limit := min(deliverLimit, len(b.events)+deliverLimitPerSubscription)
+	narrow, withRetries := c.numbers32(), c.server.dialect.Generation > core.Generation394
 
 	for len(b.events) < limit {
 		if len(consumer.taken) == 0 {
@@ -161,7 +161,7 @@ func (c *session) deliverMessages(consumer *groupConsumer, b *batch) (more bool,
 			}
 		}
 
-		if b.events, err = appendMessage(b.events, consumer.id, &consumer.taken[0], narrow, counted); err != nil {
+		if b.events, err = appendMessage(b.events, consumer.id, &consumer.taken[0], narrow, withRetries); err != nil {
 			return false, err
 		}
 		consumer.taken[0] = delivery{}
@@ -171,21 +171,21 @@ func (c *session) deliverMessages(consumer *groupConsumer, b *batch) (more bool,
 }
 
 // appendMessage appends the frame that delivers one message of a persistent subscription to its consumer.
-func appendMessage(b []byte, id messages.ID, d *delivery, narrow, counted bool) ([]byte, error) {
+func appendMessage(b []byte, id messages.ID, d *delivery, narrow, withRetries bool) ([]byte, error) {
 	const retryCount = 2
 	var event, link []byte
-	about, followed := d.event.Resolved()
-	if about != nil {
-		event = core.EncodedFor(about, narrow)
+	eventRecord, linkRecord := d.event.Resolved()
+	if eventRecord != nil {
+		event = core.EncodedFor(eventRecord, narrow)
 	}
-	if followed != nil {
-		link = core.EncodedFor(followed, narrow)
+	if linkRecord != nil {
+		link = core.EncodedFor(linkRecord, narrow)
 	}
 
 	start := len(b)
 	b = messages.AppendFrameStart(b, messages.PersistentSubscriptionStreamEventAppeared, id, nil)
 	b = messages.AppendIndexed(b, 1, event, link)
-	if counted { // versions up to 3.9.4 do not send the retry count
+	if withRetries { // versions up to 3.9.4 do not send the retry count
 		b = wire.AppendInt(b, retryCount, int64(d.retries))
 	}
 	return messages.EndFrame(b, start)

@@ -176,7 +176,7 @@ func (c *session) nakEvents(f *messages.Frame, _ *access.User) error {
 		return nil
 	}
 
-	said := bytes.ToValidUTF8(p.text[:min(len(p.text), maxReason)], []byte("\uFFFD"))
-	c.server.groups.Nak(p.key, f.ID, p.ids, p.action, string(said))
+	reason := bytes.ToValidUTF8(p.text[:min(len(p.text), maxReason)], []byte("\uFFFD"))
+	c.server.groups.Nak(p.key, f.ID, p.ids, p.action, string(reason))
 	return nil
 }

@@ -27,7 +27,7 @@ var (
 // watchHeartbeats detects dead clients. It sends a heartbeat request to a silent client, and closes the connection if
 // nothing arrives within a second. Any received byte counts as a reply.
 func (c *session) watchHeartbeats() {
-	w := heartbeatWatch{session: c, started: time.Now(), seen: 1} // the read counter is 1 during the first read
+	w := heartbeatWatch{session: c, started: time.Now(), lastReads: 1} // the read counter is 1 during the first read
 	w.timer = time.NewTimer(heartbeatInterval)
 	defer w.timer.Stop()
 
@@ -41,11 +41,11 @@ func (c *session) watchHeartbeats() {
 // heartbeatWatch holds the state of the goroutine that monitors a connection's heartbeats.
 type heartbeatWatch struct {
 	*session
-	started time.Time
-	timer   *time.Timer
-	seen    uint64 // is the session's read counter at the last check
-	asked   uint64 // counts the heartbeat requests sent
-	served  uint64 // is the session's request counter at the last check
+	started      time.Time
+	timer        *time.Timer
+	lastReads    uint64 // the session's read counter at the last check
+	requestsSent uint64 // counts the heartbeat requests sent
+	lastRequests uint64 // the session's request counter at the last check
 }
 
 // next sleeps until the next heartbeat check is due. It returns false if the session has closed.
@@ -56,8 +56,8 @@ func (w *heartbeatWatch) next() bool {
 		return false
 	}
 
-	if served := w.requests.Load(); served != w.served {
-		w.served = served
+	if served := w.requests.Load(); served != w.lastRequests {
+		w.lastRequests = served
 		w.idleSince.Store(time.Now().UnixNano())
 	}
 
@@ -71,14 +71,14 @@ func (w *heartbeatWatch) next() bool {
 // silent reports whether the client has sent nothing since the last check, given the session's current read counter.
 // That is only certain if one socket read has been blocked the whole time. While the read goroutine is busy with a
 // request, data from the client may be waiting in the socket.
-func (w *heartbeatWatch) silent(turn uint64) bool {
-	return turn == w.seen && turn%2 == 1 && !w.server.node.Paused()
+func (w *heartbeatWatch) silent(reads uint64) bool {
+	return reads == w.lastReads && reads%2 == 1 && !w.server.node.Paused()
 }
 
-// ask sends a heartbeat request. If the request cannot be queued, it closes the session and returns false.
-func (w *heartbeatWatch) ask() bool {
-	w.asked++
-	err := w.out.sendUrgent(messages.HeartbeatRequest, heartbeatID(w.asked))
+// sendRequest sends a heartbeat request. If the request cannot be queued, it closes the session and returns false.
+func (w *heartbeatWatch) sendRequest() bool {
+	w.requestsSent++
+	err := w.out.sendUrgent(messages.HeartbeatRequest, heartbeatID(w.requestsSent))
 	if err != nil {
 		w.end(err)
 	}
@@ -91,15 +91,15 @@ func (w *heartbeatWatch) ask() bool {
 func (w *heartbeatWatch) check() {
 	waiting := false
 	for w.next() {
-		turn := w.reads.Load()
+		reads := w.reads.Load()
 		switch {
-		case !w.silent(turn):
-			w.seen, waiting = turn, false
+		case !w.silent(reads):
+			w.lastReads, waiting = reads, false
 			w.timer.Reset(heartbeatInterval)
 		case waiting:
 			w.end(errNoHeartbeat)
 			return
-		case !w.ask():
+		case !w.sendRequest():
 			return
 		default:
 			waiting = true
@@ -111,17 +111,17 @@ func (w *heartbeatWatch) check() {
 // checkRegularly runs the heartbeat loop of EventStoreDB 20.6 and later. Checks are always 2 seconds apart, so a client
 // that only answers heartbeats gets a request every 4 seconds.
 func (w *heartbeatWatch) checkRegularly() {
-	var written uint64 // is the session's write counter at the last check
+	var written uint64 // the session's write counter at the last check
 	for w.next() {
-		turn, sent := w.reads.Load(), w.writes.Load()
-		silent := w.silent(turn)
+		reads, sent := w.reads.Load(), w.writes.Load()
+		silent := w.silent(reads)
 
 		// An active client also gets a heartbeat request if we have sent it nothing since the last check. It does not
 		// have to answer that request.
-		if (silent || sent == written) && !w.ask() {
+		if (silent || sent == written) && !w.sendRequest() {
 			return
 		}
-		w.seen, written = turn, sent
+		w.lastReads, written = reads, sent
 		if !silent {
 			w.timer.Reset(heartbeatInterval)
 			continue

@@ -10,8 +10,8 @@ import (
 	"github.com/goeventstore/eventstore/messages/pb"
 )
 
-// answerKinds maps each reply command to its protobuf type, so that its zero-valued fields can be stripped.
-var answerKinds = map[messages.Command]proto.Message{
+// replyTypes maps each reply command to its protobuf type, so that its zero-valued fields can be stripped.
+var replyTypes = map[messages.Command]proto.Message{
 	messages.WriteEventsCompleted:                      &pb.WriteEventsCompleted{},
 	messages.TransactionStartCompleted:                 &pb.TransactionStartCompleted{},
 	messages.TransactionWriteCompleted:                 &pb.TransactionWriteCompleted{},
@@ -52,7 +52,7 @@ func withoutZeros(frames []byte) []byte {
 
 func appendWithoutZeros(b, frame []byte) []byte {
 	f, err := messages.ParseFrame(frame[lengthSize:])
-	kind := answerKinds[f.Command]
+	kind := replyTypes[f.Command]
 	if err != nil || kind == nil {
 		return append(b, frame...)
 	}

@@ -18,17 +18,17 @@ const (
 	maxPendingBytes  = 10 << 20
 	maxPendingFrames = 50_000
 	// maxPendingBytesOf3 protects our memory when imitating versions before 4.1, which limit only the frame count.
-	maxPendingBytesOf3 = 512 << 20
+	maxPendingBytesV3 = 512 << 20
 	// sendPiece is the size of the pieces in which large output is written, so that the pending count falls gradually.
 	sendPiece = 256 << 10
 )
 
 const (
-	chunkSize = 32 << 10    // size of the buffers into which small frames are packed
-	maxFree   = 4           // maximum number of small-frame buffers kept for reuse
-	maxPages  = 2 << 20     // maximum total bytes of page buffers kept for reuse
-	maxPage   = 1 << 20     // maximum size of a single page buffer kept for reuse
-	lastWrite = time.Second // timeout for the final write before a connection is closed
+	chunkSize         = 32 << 10    // size of the buffers into which small frames are packed
+	maxFreeChunks     = 4           // maximum number of small-frame buffers kept for reuse
+	maxFreePageBytes  = 2 << 20     // maximum total bytes of page buffers kept for reuse
+	maxFreePageSize   = 1 << 20     // maximum size of a single page buffer kept for reuse
+	finalWriteTimeout = time.Second // timeout for the final write before a connection is closed
 )
 
 var errSlowReader = errors.New("the client is not reading its replies")
@@ -41,7 +41,7 @@ type output struct {
 	wake chan struct{}
 	// room wakes the read goroutine when part of the session's write quota is released. It buffers one signal, senders
 	// never block, and it is never closed.
-	room chan struct{}
+	quotaFreed chan struct{}
 
 	maxBytes int
 	unsent   atomic.Int64 // counts the bytes of the current batch not yet passed to the socket
@@ -49,23 +49,23 @@ type output struct {
 	mu          sync.Mutex
 	urgent      []byte   // holds heartbeat frames, which are written before everything else
 	chunks      [][]byte // holds complete frames in the order in which they are sent
-	open        bool     // is true if more frames may be appended to the last chunk
+	open        bool     // true if more frames may be appended to the last chunk
 	free        [][]byte
 	pages       [][]byte // holds empty buffers for reuse by read replies
-	kept        int      // is the total capacity of the reusable page buffers
+	pageBytes   int      // the total capacity of the reusable page buffers
 	bytes       int      // counts the queued bytes, excluding the batch being written
 	frames      int      // counts the queued frames, excluding the batch being written
 	endCause    error    // if set, new frames are discarded and the session closes once the queue is written
 	eventsFirst bool     // alternates to decide whether events or replies are written first
-	confirmed   bool     // is true while a subscription confirmation is queued
+	confirmed   bool     // true while a subscription confirmation is queued
 	dirty       dirtyQueue
-	share       share
+	quota       writeQuota
 }
 
 func newOutput(generation core.Generation) *output {
-	o := &output{wake: make(chan struct{}, 1), room: make(chan struct{}, 1), maxBytes: maxPendingBytes}
+	o := &output{wake: make(chan struct{}, 1), quotaFreed: make(chan struct{}, 1), maxBytes: maxPendingBytes}
 	if generation < core.Generation41 {
-		o.maxBytes = maxPendingBytesOf3
+		o.maxBytes = maxPendingBytesV3
 	}
 	return o
 }
@@ -105,7 +105,7 @@ func (o *output) newPage() []byte {
 	}
 	b := o.pages[n-1]
 	o.pages = o.pages[:n-1]
-	o.kept -= cap(b)
+	o.pageBytes -= cap(b)
 	return b
 }
 
@@ -119,11 +119,11 @@ func (o *output) returnPage(b []byte) {
 // recycle keeps a buffer for reuse, unless it has the wrong size or enough are already kept. The caller holds o.mu.
 func (o *output) recycle(b []byte) {
 	switch {
-	case cap(b) == chunkSize && len(o.free) < maxFree:
+	case cap(b) == chunkSize && len(o.free) < maxFreeChunks:
 		o.free = append(o.free, b[:0])
-	case cap(b) > chunkSize && cap(b) <= maxPage && o.kept+cap(b) <= maxPages:
+	case cap(b) > chunkSize && cap(b) <= maxFreePageSize && o.pageBytes+cap(b) <= maxFreePageBytes:
 		o.pages = append(o.pages, b[:0])
-		o.kept += cap(b)
+		o.pageBytes += cap(b)
 	}
 }
 
@@ -196,9 +196,9 @@ type batch struct {
 	urgent      []byte
 	chunks      [][]byte
 	events      []byte      // holds subscription frames, which bypass the queue and its limits
-	eventsFirst bool        // is true if subscription events are written before replies
+	eventsFirst bool        // true if subscription events are written before replies
 	buffers     net.Buffers // lists all data of the batch in the order in which it is written
-	rest        net.Buffers // is the data that has not been written yet
+	rest        net.Buffers // the data that has not been written yet
 	// dirty is the number of subscriptions that were queued when the batch was taken. Subscriptions queued later must
 	// wait for the next batch, because their confirmation may not be in this batch.
 	dirty    int
@@ -270,7 +270,7 @@ func (c *session) writeBatch(b *batch) bool {
 	}
 
 	if b.endCause != nil {
-		_ = c.conn.SetWriteDeadline(time.Now().Add(lastWrite))
+		_ = c.conn.SetWriteDeadline(time.Now().Add(finalWriteTimeout))
 	}
 	err := c.write(b)
 

@@ -58,16 +58,16 @@ func TestHeartbeatsOvertake(t *testing.T) {
 	require.Equal(t, messages.Pong, second.Command)
 }
 
-// TestTheShareOfASession checks the limit for the requests of a session that are with the writer. The first request may
+// TestWriteQuota checks the limit for the requests of a session that are with the writer. The first request may
 // have any size.
-func TestTheShareOfASession(t *testing.T) {
+func TestWriteQuota(t *testing.T) {
 	o := newOutput(core.Generation41)
-	require.True(t, o.reserveShare(maxShareBytes+1))
-	require.False(t, o.reserveShare(1))
-	require.NoError(t, o.sendReplies(nil, 1, maxShareBytes+1))
-	<-o.room
-	for range maxShareRequests {
-		require.True(t, o.reserveShare(0))
+	require.True(t, o.reserveQuota(maxQuotaBytes+1))
+	require.False(t, o.reserveQuota(1))
+	require.NoError(t, o.sendReplies(nil, 1, maxQuotaBytes+1))
+	<-o.quotaFreed
+	for range maxQuotaRequests {
+		require.True(t, o.reserveQuota(0))
 	}
-	require.False(t, o.reserveShare(0))
+	require.False(t, o.reserveQuota(0))
 }

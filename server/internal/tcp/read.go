@@ -43,13 +43,13 @@ func (c *session) readStream(f *messages.Frame, u *access.User) error {
 	}
 	m.Stream = dotnet.DecodeUTF8(m.Stream)
 
-	answer := messages.ReadStreamEventsForwardCompleted
+	replyCommand := messages.ReadStreamEventsForwardCompleted
 	if m.Backward {
-		answer = messages.ReadStreamEventsBackwardCompleted
+		replyCommand = messages.ReadStreamEventsBackwardCompleted
 	}
 
 	r := c.readAs(u)
-	p, b := r.AppendStreamPage(messages.AppendFrameStart(c.out.newPage(), answer, f.ID, nil), &m)
+	p, b := r.AppendStreamPage(messages.AppendFrameStart(c.out.newPage(), replyCommand, f.ID, nil), &m)
 	p.Last = c.numberForClient(p.Last)
 	if p.Result != messages.ReadStreamAccessDenied || c.server.dialect.Generation < core.Generation20 {
 		p.LastCommit = r.At
@@ -69,12 +69,12 @@ func (c *session) readAll(f *messages.Frame, u *access.User) error {
 
 // sendAllPage reads an unfiltered page of $all and sends it to the client.
 func (c *session) sendAllPage(f *messages.Frame, u *access.User, m *messages.AllRead) error {
-	answer := messages.ReadAllEventsForwardCompleted
+	replyCommand := messages.ReadAllEventsForwardCompleted
 	if m.Backward {
-		answer = messages.ReadAllEventsBackwardCompleted
+		replyCommand = messages.ReadAllEventsBackwardCompleted
 	}
 	r := c.readAs(u)
-	return c.sendPage(r.AppendAllPage(messages.AppendFrameStart(c.out.newPage(), answer, f.ID, nil), m, nil))
+	return c.sendPage(r.AppendAllPage(messages.AppendFrameStart(c.out.newPage(), replyCommand, f.ID, nil), m, nil))
 }
 
 // sendPage queues the reply to a read and takes ownership of b. Like EventStoreDB, it sends the reply even if it

@@ -20,17 +20,17 @@ type Server struct {
 	groups  *groupservice.Service
 	dialect *core.Rules
 	log     *slog.Logger
-	refuse  func(f *messages.Frame) *pb.NotHandled // is Config.Refuse; nil without a cluster
+	reject  func(f *messages.Frame) *pb.NotHandled // lets a cluster node reject requests; nil without a cluster
 
 	subscriptions registry
-	replies       replies        // is used only by the goroutine that writes the log
+	replies       replies        // used only by the goroutine that writes the log
 	running       sync.WaitGroup // tracks the accept loops and the sessions
 
 	mu       sync.Mutex
 	sessions map[*session]struct{}
 	closed   bool
 
-	full throttle.Counter // limits how often "too many connections" is logged
+	limitLog throttle.Counter // limits how often "too many connections" is logged
 }
 
 // Config holds the dependencies of a Server.
@@ -48,7 +48,7 @@ type Config struct {
 // New returns a server that does not accept connections yet.
 func New(cfg *Config) *Server {
 	return &Server{
-		node: cfg.Node, users: cfg.Users, groups: cfg.Groups, dialect: cfg.Dialect, log: cfg.Log, refuse: cfg.Refuse,
+		node: cfg.Node, users: cfg.Users, groups: cfg.Groups, dialect: cfg.Dialect, log: cfg.Log, reject: cfg.Refuse,
 		sessions: make(map[*session]struct{}),
 	}
 }

@@ -26,36 +26,36 @@ type session struct {
 	addr   string
 	log    *slog.Logger
 
-	out      *output
-	received atomic.Int64  // counts the bytes read from the socket
-	reads    atomic.Uint64 // is incremented before and after each socket read, so it is odd during a read
-	writes   atomic.Uint64 // counts the batches written to the socket
-	gotFrame atomic.Bool   // is set once the client has sent a complete frame
-	requests atomic.Uint64 // counts the requests received, excluding heartbeats
-	follows  atomic.Bool   // is set once the client has asked for a subscription
+	out           *output
+	received      atomic.Int64  // counts the bytes read from the socket
+	reads         atomic.Uint64 // incremented before and after each socket read, so it is odd during a read
+	writes        atomic.Uint64 // counts the batches written to the socket
+	gotFrame      atomic.Bool   // set once the client has sent a complete frame
+	requests      atomic.Uint64 // counts the requests received, excluding heartbeats
+	hasSubscribed atomic.Bool   // set once the client has asked for a subscription
 	// idleSince is the approximate time of the last request, in Unix nanoseconds. The heartbeat goroutine updates it.
 	idleSince atomic.Int64
 	// version is the protocol version that the client sent: 0 means 32-bit event numbers, and 1 means 64-bit.
 	version atomic.Uint32
-	name    string // is the connection name that the client sent; only the read goroutine uses it
+	name    string // the connection name that the client sent; only the read goroutine uses it
 
 	cause   atomic.Pointer[error] // holds the first error that closed the connection
-	stop    chan struct{}         // is closed when the connection is closed
+	stop    chan struct{}         // closed when the connection is closed
 	running sync.WaitGroup        // tracks the write and heartbeat goroutines
 
 	// Only the read goroutine uses the fields below.
-	spare    bool // is true if the connection exceeds the connection limit
-	reader   *messages.Reader
-	frame    messages.Frame // is the request being handled
-	names    messages.Names
-	scratch  []byte      // is a reusable buffer for encoding small replies
-	ids      []uuid.UUID // is a reusable buffer for the event IDs of an ack or nak
-	identity identity
-	granted  grant
+	overLimit bool // true if the connection exceeds the connection limit
+	reader    *messages.Reader
+	frame     messages.Frame // the request being handled
+	names     messages.Names
+	scratch   []byte      // a reusable buffer for encoding small replies
+	ids       []uuid.UUID // a reusable buffer for the event IDs of an ack or nak
+	identity  identity
+	granted   grant
 	// submitted collects requests for the log writer until all frames received so far are handled. Passing them on
 	// together lets requests that arrived in one TCP segment be processed in one batch.
 	submitted []*core.Request
-	partner   waitingWrite                  // is also used by a timer, and so has its own lock
+	delayed   delayedWrite                  // has its own lock, because a timer also uses it
 	subs      map[messages.ID]*subscription // holds the latest subscription for each correlation ID
 	// replaced holds subscriptions whose correlation ID the client has reused. The client can no longer unsubscribe
 	// them, so they deliver events until the connection closes.
@@ -94,7 +94,7 @@ func (c *session) start() {
 
 		// Writes that were already received are still processed.
 		c.wakeWriter()
-		c.endWait(c.partner.turn)
+		c.submitDelayed(c.delayed.sequence)
 
 		c.running.Wait()
 		c.unsubscribeAll()
@@ -142,7 +142,7 @@ func (c *session) readLoop() {
 		}
 
 		c.gotFrame.Store(true)
-		c.noteRequest(c.frame.Command)
+		c.recordRequest(c.frame.Command)
 		if err := c.handle(&c.frame); err != nil {
 			c.endWithError(err)
 			return
@@ -158,7 +158,7 @@ var errPeerClosed = errors.New("the client closed the connection")
 
 // errProtocol is a client error that closes the connection. Its text is first sent to the client as a BadRequest.
 type errProtocol struct {
-	id   messages.ID // is the correlation ID to reply with, or zero
+	id   messages.ID // the correlation ID to reply with, or zero
 	text string
 }
 

@@ -25,26 +25,26 @@ const textManySubscriptions = "The connection has reached its limit of 100,000 s
 type subscription struct {
 	session *session
 	id      messages.ID
-	stream  string // is empty for a subscription to $all
+	stream  string // empty for a subscription to $all
 	resolve bool   // resolves links, without checking the permission to read their targets
 
-	filter   *core.Filter // is nil if the client wants all events
-	interval int32        // is the number of events examined between checkpoint frames; 0 disables them
+	filter   *core.Filter // nil if the client wants all events
+	interval int32        // the number of events examined between checkpoint frames; 0 disables them
 
-	consumer *groupConsumer // is set for a persistent subscription, whose group chooses the events to send
+	consumer *groupConsumer // set for a persistent subscription, whose group chooses the events to send
 
-	registered *list.Element // is this subscription's entry in the registry, whose mutex guards it
+	registered *list.Element // this subscription's entry in the registry, whose mutex guards it
 
 	// These fields track how far delivery has got. Once the subscription is live, only the write goroutine uses them.
-	number int64          // is the next event number to read, for a subscription to one stream
-	place  store.Position // is the next position to read, for a subscription to $all
-	seen   int32          // counts the events examined since the last checkpoint frame
+	number   int64          // the next event number to read, for a subscription to one stream
+	position store.Position // the next position to read, for a subscription to $all
+	seen     int32          // counts the events examined since the last checkpoint frame
 
 	// The mutex of the session's output guards these fields.
 	live         bool
-	dirty        bool          // is true while the subscription is queued to be checked for new events
+	dirty        bool          // true while the subscription is queued to be checked for new events
 	nextDirty    *subscription // links the queue of subscriptions that may have new events
-	unsubscribed bool          // is set once the client or the server has canceled the subscription
+	unsubscribed bool          // set once the client or the server has canceled the subscription
 }
 
 // subscribe handles a request to subscribe to the new events of a stream or of $all.
@@ -79,19 +79,19 @@ func (c *session) subscribeTo(f *messages.Frame, u *access.User, sub *subscripti
 		return nil
 	}
 
-	governed := sub.stream
-	if governed == "" {
-		governed = access.AllStreams
+	aclStream := sub.stream
+	if aclStream == "" {
+		aclStream = access.AllStreams
 	}
-	if !c.server.node.Access.Allowed(u, governed, access.Read) {
-		return c.dropped(f.ID, pb.SubscriptionDropped_AccessDenied)
+	if !c.server.node.Access.Allowed(u, aclStream, access.Read) {
+		return c.sendDropped(f.ID, pb.SubscriptionDropped_AccessDenied)
 	}
 
 	sub.session, sub.id = c, f.ID
 	// Register the subscription before reading the log. Otherwise, an event committed between the two steps would not
 	// wake the subscription.
 	c.server.subscriptions.add(sub)
-	confirmation, err := sub.begin()
+	confirmation, err := sub.start()
 	if err != nil {
 		c.server.subscriptions.remove(sub)
 		return err
@@ -104,8 +104,8 @@ func (c *session) subscribeTo(f *messages.Frame, u *access.User, sub *subscripti
 	return c.confirm(sub, messages.SubscriptionConfirmation, confirmation)
 }
 
-// begin positions a new subscription after the last existing event, and returns the confirmation for the client.
-func (sub *subscription) begin() (*pb.SubscriptionConfirmation, error) {
+// start positions a new subscription after the last existing event, and returns the confirmation for the client.
+func (sub *subscription) start() (*pb.SubscriptionConfirmation, error) {
 	v := sub.session.server.node.View()
 	at, err := v.IndexedPosition()
 	if err != nil {
@@ -114,7 +114,7 @@ func (sub *subscription) begin() (*pb.SubscriptionConfirmation, error) {
 
 	confirmation := &pb.SubscriptionConfirmation{LastCommitPosition: &at}
 	if sub.stream == "" {
-		sub.place = store.Position{Commit: v.At + 1}
+		sub.position = store.Position{Commit: v.At + 1}
 		return confirmation, nil
 	}
 
@@ -192,7 +192,7 @@ func (c *session) unsubscribeAll() {
 // registry indexes subscriptions by stream, so that a commit wakes only the affected subscriptions. The subscriptions
 // to each stream are kept in the order of their creation.
 type registry struct {
-	affected []*subscription // is a scratch buffer that is reused for each commit
+	affected []*subscription // a scratch buffer that is reused for each commit
 
 	mu       sync.Mutex
 	byStream map[string]*list.List // holds lists of *subscription; the key "" stands for $all

@@ -35,8 +35,8 @@ func (c *session) deleteStream(f *messages.Frame, u *access.User) error {
 	}
 
 	stream, expected := dotnet.DecodeUTF8(m.GetEventStreamId()), m.GetExpectedVersion()
-	takes := expected >= core.ExpectAny || expected == core.ExpectStreamExists && c.server.dialect.Generation >= core.Generation2110
-	if stream == "" || !takes {
+	validVersion := expected >= core.ExpectAny || expected == core.ExpectStreamExists && c.server.dialect.Generation >= core.Generation2110
+	if stream == "" || !validVersion {
 		c.badRequest(f, "")
 		return nil
 	}

@@ -8,14 +8,14 @@ import (
 // session stops reading from its socket until a request completes. The client's heartbeats go unanswered meanwhile, but
 // the replies to its writes show that the server is alive.
 const (
-	maxShareRequests = 4096
-	maxShareBytes    = 16 << 20
+	maxQuotaRequests = 4096
+	maxQuotaBytes    = 16 << 20
 )
 
-// share counts a session's requests that are outstanding with the log writer. The output's mutex guards it.
-type share struct {
+// writeQuota counts a session's requests that are outstanding with the log writer. The output's mutex guards it.
+type writeQuota struct {
 	requests, bytes int
-	waiting         bool // is true while the read goroutine is blocked on the quota
+	waiting         bool // true while the read goroutine is blocked on the quota
 }
 
 // submit adds a request to the next batch for the log writer. It blocks while the session's write quota is used up.
@@ -30,10 +30,10 @@ func (c *session) submit(r *core.Request, size int) error {
 
 // reserve counts a request against the session's write quota. It blocks until the request fits or the session closes.
 func (c *session) reserve(size int) error {
-	for !c.out.reserveShare(size) {
+	for !c.out.reserveQuota(size) {
 		c.wakeWriter()
 		select {
-		case <-c.out.room:
+		case <-c.out.quotaFreed:
 		case <-c.stop:
 			return core.ErrClosed // the session has already recorded why it closed
 		}
@@ -50,14 +50,14 @@ func (c *session) wakeWriter() {
 	}
 }
 
-// reserveShare counts a request against the session's write quota, or returns false if it does not fit. A request of
+// reserveQuota counts a request against the session's write quota, or returns false if it does not fit. A request of
 // any size fits when no others are outstanding.
-func (o *output) reserveShare(size int) bool {
+func (o *output) reserveQuota(size int) bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 
-	s := &o.share
-	if s.requests > 0 && (s.requests >= maxShareRequests || s.bytes+size > maxShareBytes) {
+	s := &o.quota
+	if s.requests > 0 && (s.requests >= maxQuotaRequests || s.bytes+size > maxQuotaBytes) {
 		s.waiting = true
 		return false
 	}
@@ -69,13 +69,13 @@ func (o *output) reserveShare(size int) bool {
 // releaseBytes returns a request's bytes to the session's write quota before the request has been answered.
 func (o *output) releaseBytes(size int) {
 	o.mu.Lock()
-	o.share.bytes -= size
-	waiting := o.share.waiting
-	o.share.waiting = false
+	o.quota.bytes -= size
+	waiting := o.quota.waiting
+	o.quota.waiting = false
 	o.mu.Unlock()
 
 	if waiting {
-		core.Signal(o.room)
+		core.Signal(o.quotaFreed)
 	}
 }
 
@@ -85,15 +85,15 @@ func (o *output) sendReplies(frames []byte, requests, size int) error {
 	o.mu.Lock()
 	err := o.add(frames)
 	o.frames += requests - 1
-	o.share.requests -= requests
-	o.share.bytes -= size
-	waiting := o.share.waiting
-	o.share.waiting = false
+	o.quota.requests -= requests
+	o.quota.bytes -= size
+	waiting := o.quota.waiting
+	o.quota.waiting = false
 	o.mu.Unlock()
 
 	core.Signal(o.wake)
 	if waiting {
-		core.Signal(o.room)
+		core.Signal(o.quotaFreed)
 	}
 	return err
 }

@@ -9,19 +9,19 @@ import (
 	"github.com/goeventstore/eventstore/server/internal/core"
 )
 
-// partnerWait is how long a write is delayed so that the next write on its connection can overtake it.
-const partnerWait = time.Millisecond
+// reorderDelay is how long a write is delayed so that the next write on its connection can overtake it.
+const reorderDelay = time.Millisecond
 
-// waitingWrite delays a write so that the next write on the same connection is processed first. If no other write
+// delayedWrite delays a write so that the next write on the same connection is processed first. If no other write
 // arrives in time, the delayed write is processed alone.
 //
 // This imitates EventStoreDB 20.6 and later, which checks the permissions of concurrent writes independently and so
 // reorders them at random. Writes with an exact expected version then fail. We reorder in a fixed way, so that tests
 // can rely on it.
-type waitingWrite struct {
-	mu      sync.Mutex
-	request *core.Request // is the delayed write, or nil
-	turn    int           // numbers the delayed writes, so that a stale timer cannot release a newer write
+type delayedWrite struct {
+	mu       sync.Mutex
+	request  *core.Request // the delayed write, or nil
+	sequence int           // numbers the delayed writes, so that a stale timer cannot release a newer write
 }
 
 // submitWrite passes a write request to the log writer, out of order where EventStoreDB could reorder it.
@@ -29,8 +29,8 @@ func (c *session) submitWrite(r *core.Request, size int, u *access.User) error {
 	// An administrator's writes need no permission lookup and keep their order. Transaction writes and commits are the
 	// exception, because EventStoreDB first looks up the transaction's stream.
 	inTransaction := r.Command == messages.TransactionWrite || r.Command == messages.TransactionCommit
-	noRights := c.server.users.Anonymous() != nil // without authorization, EventStoreDB looks nothing up
-	if c.server.dialect.Generation < core.Generation20 || noRights || u.IsAdmin() && !inTransaction {
+	authDisabled := c.server.users.Anonymous() != nil // without authorization, EventStoreDB looks nothing up
+	if c.server.dialect.Generation < core.Generation20 || authDisabled || u.IsAdmin() && !inTransaction {
 		return c.submit(r, size)
 	}
 
@@ -39,7 +39,7 @@ func (c *session) submitWrite(r *core.Request, size int, u *access.User) error {
 		return err
 	}
 
-	w := &c.partner
+	w := &c.delayed
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if first := w.request; first != nil {
@@ -49,18 +49,18 @@ func (c *session) submitWrite(r *core.Request, size int, u *access.User) error {
 	}
 
 	w.request = r
-	w.turn++
-	turn := w.turn
-	time.AfterFunc(partnerWait, func() { c.endWait(turn) })
+	w.sequence++
+	sequence := w.sequence
+	time.AfterFunc(reorderDelay, func() { c.submitDelayed(sequence) })
 	return nil
 }
 
-// endWait submits the delayed write with the given number. It does nothing if that write was already submitted.
-func (c *session) endWait(turn int) {
-	w := &c.partner
+// submitDelayed submits the delayed write with the given number. It does nothing if that write was already submitted.
+func (c *session) submitDelayed(sequence int) {
+	w := &c.delayed
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.request != nil && w.turn == turn {
+	if w.request != nil && w.sequence == sequence {
 		c.server.node.Submit(w.request)
 		w.request = nil
 	}

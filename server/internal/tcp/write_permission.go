@@ -5,8 +5,8 @@ import "github.com/goeventstore/eventstore/internal/protocol/access"
 // grant caches a session's last successful check of write permission. Most sessions write to one stream repeatedly.
 type grant struct {
 	user    *access.User
-	stream  string // is empty if nothing is cached
-	changes uint64 // is the version of the access rules at the time of the check
+	stream  string // empty if nothing is cached
+	version uint64 // the version of the access rules at the time of the check
 }
 
 // mayWrite reports whether a user may write to a stream. It caches the last positive answer, but never a denial.
