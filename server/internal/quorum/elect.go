@@ -38,8 +38,14 @@ func (p *promise) compare(o *promise) int {
 // promise describes this node as a candidate in an election.
 func (n *node) promise() promise {
 	p := promise{
-		node: n.id, votes: n.votes, ballot: -1, entries: len(n.log), leads: n.leads, promoted: n == n.world.promoted,
-		priority: n.priority, instance: n.instance,
+		node:     n.id,
+		votes:    n.votes,
+		ballot:   -1,
+		entries:  len(n.log),
+		leads:    n.leads,
+		promoted: n == n.world.promoted,
+		priority: n.priority,
+		instance: n.instance,
 	}
 	if len(n.log) > 0 {
 		p.ballot = n.log[len(n.log)-1].Leader.Ballot
@@ -75,7 +81,9 @@ func (n *node) coordinate() {
 		ballot = max(ballot, m.Epoch.Ballot+1)
 	}
 
-	n.promised, n.coordinating, n.promises = ballot, ballot, []promise{n.promise()}
+	n.promised = ballot
+	n.coordinating = ballot
+	n.promises = []promise{n.promise()}
 	for _, other := range n.world.nodes {
 		if other != n {
 			n.world.send(n, other, func() { other.answerCoordinator(n, ballot) })
@@ -241,8 +249,12 @@ func (n *node) stepDown() {
 		n.world.publishedUncommitted = append(n.world.publishedUncommitted, n.log[n.committed:]...)
 	}
 
-	n.leads, n.replicas, n.leader, n.leaderGone = false, nil, nobody, false
-	n.resigning, n.replaced = false, false
+	n.leads = false
+	n.replicas = nil
+	n.leader = nobody
+	n.leaderGone = false
+	n.resigning = false
+	n.replaced = false
 	n.term++
 	n.become(Unknown)
 }

@@ -15,12 +15,27 @@ func (w *World) Start(id int, instance uuid.UUID) {
 	}
 
 	w.order++
-	n.up, n.paused, n.postponed, n.starts = true, false, nil, w.order
-	n.state, n.instance, n.leader, n.leaderGone, n.wasSlave = Unknown, instance, nobody, false, false
-	n.applied, n.rounds, n.electionPending, n.coordinating = n.committed, 0, false, -1
+	n.up = true
+	n.paused = false
+	n.postponed = nil
+	n.starts = w.order
+	n.state = Unknown
+	n.instance = instance
+	n.leader = nobody
+	n.leaderGone = false
+	n.wasSlave = false
+	n.applied = n.committed
+	n.rounds = 0
+	n.electionPending = false
+	n.coordinating = -1
 	n.gossipOffset = w.random.IntN(len(w.nodes))
-	n.promises, n.noMajoritySince, n.leads, n.replicas = nil, time.Time{}, false, nil
-	n.resigning, n.replaced, n.exposed = false, false, 0
+	n.promises = nil
+	n.noMajoritySince = time.Time{}
+	n.leads = false
+	n.replicas = nil
+	n.resigning = false
+	n.replaced = false
+	n.exposed = 0
 
 	for i := range n.view {
 		n.view[i] = placeholder(i, w.now)
@@ -39,7 +54,10 @@ func (w *World) Kill(id int) {
 		return
 	}
 
-	n.up, n.paused, n.postponed, n.leads = false, false, nil, false
+	n.up = false
+	n.paused = false
+	n.postponed = nil
+	n.leads = false
 	for _, other := range w.nodes {
 		if other != n && w.connected(n, other) {
 			other.noticeLoss(n)

@@ -2,8 +2,9 @@ package quorum
 
 // tick runs one gossip round and schedules the next. The node exchanges views with one peer, chosen round-robin.
 func (n *node) tick() {
+	n.rounds++
 	interval := gossipInterval
-	if n.rounds++; n.rounds < initialGossipRounds {
+	if n.rounds < initialGossipRounds {
 		interval = initialGossipInterval
 	}
 	n.after(interval, n.tick)
@@ -109,7 +110,8 @@ func (n *node) seesLeader() bool {
 // considerElection schedules an election if the node has no live leader but can see a majority.
 func (n *node) considerElection() {
 	switch {
-	case n.electionPending || n.leads || !n.seesMajority() || !n.votes && !n.seesLeader():
+	case n.electionPending || n.leads || !n.seesMajority():
+	case !n.votes && !n.seesLeader():
 	case n.state == Unknown && n.seesLeader():
 		n.scheduleElection(n.world.randomTime(rejoinDelay))
 	case n.state == Unknown:

@@ -90,8 +90,16 @@ func placeholder(id int, now time.Time) Member {
 // self returns the node's current description of itself for gossip.
 func (n *node) self() Member {
 	m := Member{
-		Node: n.id, Known: true, Instance: n.instance, Time: n.world.now, State: n.state, Alive: true, Commit: -1,
-		Epoch: NoEpoch, Priority: n.priority, ReadOnly: n.readOnly,
+		Node:     n.id,
+		Known:    true,
+		Instance: n.instance,
+		Time:     n.world.now,
+		State:    n.state,
+		Alive:    true,
+		Commit:   -1,
+		Epoch:    NoEpoch,
+		Priority: n.priority,
+		ReadOnly: n.readOnly,
 	}
 
 	if len(n.log) > 0 {
@@ -135,8 +143,15 @@ func (w *World) Status(id int) Status {
 	}
 
 	return Status{
-		State: n.state, Leads: n.state == Master, Resigning: n.resigning, Exposed: n.exposed, Epoch: n.epoch, Term: n.term,
-		Leader: leader, Committed: n.committed, Log: n.log,
+		State:     n.state,
+		Leads:     n.state == Master,
+		Resigning: n.resigning,
+		Exposed:   n.exposed,
+		Epoch:     n.epoch,
+		Term:      n.term,
+		Leader:    leader,
+		Committed: n.committed,
+		Log:       n.log,
 	}
 }
 

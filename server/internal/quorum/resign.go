@@ -28,7 +28,8 @@ func (n *node) finishResignation(term uint64, deadline time.Time) {
 		case n.committed < len(n.log) && n.world.now.Before(deadline):
 			n.finishResignation(term, deadline)
 		default:
-			if n.stepDown(); n.seesMajority() {
+			n.stepDown()
+			if n.seesMajority() {
 				n.coordinate()
 			}
 		}

@@ -83,7 +83,8 @@ func (c *session) verifyCredentials(cache *credentials, login, password []byte) 
 
 	cache.login = append(cache.login[:0], login...)
 	cache.password = append(cache.password[:0], password...)
-	cache.user, cache.version = u, version
+	cache.user = u
+	cache.version = version
 	return u, nil
 }
 
@@ -96,7 +97,8 @@ func (c *session) authenticate(f *messages.Frame) {
 	}
 
 	id := &c.identity
-	id.hasDefault, id.authenticated = true, nil
+	id.hasDefault = true
+	id.authenticated = nil
 	id.defaults = credentials{login: bytes.Clone(f.Login), password: bytes.Clone(f.Password)}
 
 	u, err := c.verifyCredentials(&id.defaults, f.Login, f.Password)

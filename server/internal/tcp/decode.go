@@ -98,7 +98,8 @@ func (f *fields) next(s *shape) bool {
 // consumeValue consumes the value of the current field and reports whether it is valid for the expected type.
 func (f *fields) consumeValue(want kind, typ protowire.Type) bool {
 	bytes := want == text || want == message
-	if bytes != (typ == protowire.BytesType) || !bytes && typ != protowire.VarintType {
+	typeMatches := (bytes && typ == protowire.BytesType) || (!bytes && typ == protowire.VarintType)
+	if !typeMatches {
 		return false
 	}
 

@@ -33,7 +33,8 @@ type dirtyQueue struct {
 }
 
 func (q *dirtyQueue) push(sub *subscription) {
-	if q.length++; q.length == 1 {
+	q.length++
+	if q.length == 1 {
 		q.first = sub
 	} else {
 		q.last.nextDirty = sub
@@ -44,8 +45,10 @@ func (q *dirtyQueue) push(sub *subscription) {
 // pop removes the first subscription. The queue must not be empty.
 func (q *dirtyQueue) pop() *subscription {
 	sub := q.first
-	q.first, sub.nextDirty = sub.nextDirty, nil
-	if q.length--; q.length == 0 {
+	q.first = sub.nextDirty
+	sub.nextDirty = nil
+	q.length--
+	if q.length == 0 {
 		q.last = nil
 	}
 	return sub
@@ -82,7 +85,8 @@ func (o *output) takeDirty() *subscription {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	sub := o.dirty.pop()
-	if sub.dirty = false; sub.unsubscribed {
+	sub.dirty = false
+	if sub.unsubscribed {
 		return nil
 	}
 	return sub

@@ -27,7 +27,8 @@ func (c *session) denied(f *messages.Frame, u *access.User) bool {
 		messages.SubscribeToStream, messages.FilteredSubscribeToStream:
 		stream = textField(f.Body, 1)
 	case messages.ConnectToPersistentSubscription:
-		if stream = textField(f.Body, 2); u == nil {
+		stream = textField(f.Body, 2)
+		if u == nil {
 			return true
 		}
 	case messages.ReadAllEventsForward, messages.ReadAllEventsBackward,

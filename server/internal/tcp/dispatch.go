@@ -169,13 +169,14 @@ func (c *session) handleRequest(f *messages.Frame) error {
 // dispatch validates a request whose user has been determined, and calls the handler for its command.
 func (c *session) dispatch(f *messages.Frame, u *access.User) error {
 	s := &services[f.Command]
+	supported := s.serve != nil && (!s.filtered || c.server.dialect.Filtered)
 	switch {
 	case c.unknownVersion() || f.Command == 0xFF:
 		c.badRequest(f, textOutOfBounds)
 	case s.ignored:
 	case f.ID == (messages.ID{}) && !s.zeroID:
 		c.badRequest(f, "")
-	case s.serve == nil, s.filtered && !c.server.dialect.Filtered, !numbersFit(c.server.dialect, f):
+	case !supported || !numbersFit(c.server.dialect, f):
 		c.badRequest(f, "")
 	default:
 		if rejection := c.rejection(f); rejection != nil && !c.denied(f, u) {

@@ -42,8 +42,11 @@ func (c *session) readFiltered(f *messages.Frame, u *access.User) error {
 	}
 
 	read := messages.AllRead{
-		Commit: m.GetCommitPosition(), Prepare: m.GetPreparePosition(), Count: m.GetMaxCount(), ResolveLinks: m.GetResolveLinkTos(),
-		Backward: f.Command == messages.FilteredReadAllEventsBackward,
+		Commit:       m.GetCommitPosition(),
+		Prepare:      m.GetPreparePosition(),
+		Count:        m.GetMaxCount(),
+		ResolveLinks: m.GetResolveLinkTos(),
+		Backward:     f.Command == messages.FilteredReadAllEventsBackward,
 	}
 	if c.server.dialect.Generation >= core.Generation20 && !c.server.node.Access.Allowed(u, access.AllStreams, access.Read) {
 		// EventStoreDB reports "access denied" with the reply type of an unfiltered read, so we do too.
@@ -60,7 +63,9 @@ func (c *session) readFiltered(f *messages.Frame, u *access.User) error {
 	}
 
 	r := c.readAs(u)
-	return c.sendPage(r.AppendAllPage(messages.AppendFrameStart(c.out.newPage(), replyCommand, f.ID, nil), &read, w))
+	b := messages.AppendFrameStart(c.out.newPage(), replyCommand, f.ID, nil)
+	b = r.AppendAllPage(b, &read, w)
+	return c.sendPage(b)
 }
 
 // subscribeFiltered starts a subscription that delivers only the events that match a filter.
@@ -78,8 +83,10 @@ func (c *session) subscribeFiltered(f *messages.Frame, u *access.User) error {
 	}
 
 	return c.subscribeTo(f, u, &subscription{
-		stream: dotnet.DecodeUTF8(m.GetEventStreamId()), resolve: m.GetResolveLinkTos(),
-		filter: filter, interval: max(m.GetCheckpointInterval(), 1),
+		stream:   dotnet.DecodeUTF8(m.GetEventStreamId()),
+		resolve:  m.GetResolveLinkTos(),
+		filter:   filter,
+		interval: max(m.GetCheckpointInterval(), 1),
 	})
 }
 
@@ -92,7 +99,10 @@ func (sub *subscription) appendFailure(b []byte, cause error) ([]byte, error) {
 	o.mu.Unlock()
 
 	// We send BadRequest because SubscriptionDropped cannot carry a message and would make the client resubscribe.
-	return messages.EndFrame(append(messages.AppendFrameStart(b, messages.BadRequest, sub.id, nil), cause.Error()...), len(b))
+	start := len(b)
+	b = messages.AppendFrameStart(b, messages.BadRequest, sub.id, nil)
+	b = append(b, cause.Error()...)
+	return messages.EndFrame(b, start)
 }
 
 // appendCheckpoint counts an event that a filtered subscription has examined, whether or not it matched. Once every
@@ -101,7 +111,8 @@ func (sub *subscription) appendCheckpoint(b []byte, at store.Position) ([]byte, 
 	if sub.interval == 0 {
 		return b, nil
 	}
-	if sub.seen++; sub.seen < sub.interval {
+	sub.seen++
+	if sub.seen < sub.interval {
 		return b, nil
 	}
 	sub.seen = 0
@@ -109,7 +120,8 @@ func (sub *subscription) appendCheckpoint(b []byte, at store.Position) ([]byte, 
 	start := len(b)
 	b = messages.AppendFrameStart(b, messages.CheckpointReached, sub.id, nil)
 	b, err := messages.Of(messages.CheckpointReached, &pb.CheckpointReached{
-		CommitPosition: &at.Commit, PreparePosition: &at.Prepare,
+		CommitPosition:  &at.Commit,
+		PreparePosition: &at.Prepare,
 	}).AppendTo(b)
 	if err != nil {
 		return b, err

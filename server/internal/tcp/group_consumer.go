@@ -38,7 +38,8 @@ func (c *session) connectToGroup(f *messages.Frame, u *access.User) error {
 		return nil
 	}
 
-	stream, identified := dotnet.DecodeUTF8(m.GetEventStreamId()), u != nil || c.server.node.Dialect.Generation < core.Generation20
+	stream := dotnet.DecodeUTF8(m.GetEventStreamId())
+	identified := u != nil || c.server.node.Dialect.Generation < core.Generation20
 	if !identified || !c.server.node.Access.Allowed(u, stream, access.Read) {
 		return c.sendDropped(f.ID, pb.SubscriptionDropped_AccessDenied)
 	}
@@ -46,7 +47,10 @@ func (c *session) connectToGroup(f *messages.Frame, u *access.User) error {
 	consumer := &groupConsumer{}
 	consumer.subscription = subscription{session: c, id: f.ID, stream: stream, consumer: consumer}
 	consumer.Member = groupservice.Member{Session: c, Consumer: groups.Consumer{
-		ID: groups.ID(f.ID), From: c.addr, Window: int(m.GetAllowedInFlightMessages()), Receiver: consumer,
+		ID:       groups.ID(f.ID),
+		From:     c.addr,
+		Window:   int(m.GetAllowedInFlightMessages()),
+		Receiver: consumer,
 	}}
 	if u != nil {
 		consumer.User = u.Login

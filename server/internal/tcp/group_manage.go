@@ -36,13 +36,21 @@ func settingsOf(m *pb.CreatePersistentSubscription) *groups.Settings {
 	}
 
 	return &groups.Settings{
-		Stream: dotnet.DecodeUTF8(m.GetEventStreamId()), Group: dotnet.DecodeUTF8(m.GetSubscriptionGroupName()),
-		ResolveLinks: m.GetResolveLinkTos(), Statistics: m.GetRecordStatistics(),
-		MessageTimeout: m.GetMessageTimeoutMilliseconds(), StartFrom: m.GetStartFrom(),
-		LiveBuffer: m.GetLiveBufferSize(), Buffer: m.GetBufferSize(), MaxRetries: m.GetMaxRetryCount(),
-		ReadBatch: m.GetReadBatchSize(), CheckpointAfter: m.GetCheckpointAfterTime(),
-		CheckpointMin: m.GetCheckpointMinCount(), CheckpointMax: m.GetCheckpointMaxCount(),
-		MaxConsumers: m.GetSubscriberMaxCount(), Strategy: strategy,
+		Stream:          dotnet.DecodeUTF8(m.GetEventStreamId()),
+		Group:           dotnet.DecodeUTF8(m.GetSubscriptionGroupName()),
+		ResolveLinks:    m.GetResolveLinkTos(),
+		Statistics:      m.GetRecordStatistics(),
+		MessageTimeout:  m.GetMessageTimeoutMilliseconds(),
+		StartFrom:       m.GetStartFrom(),
+		LiveBuffer:      m.GetLiveBufferSize(),
+		Buffer:          m.GetBufferSize(),
+		MaxRetries:      m.GetMaxRetryCount(),
+		ReadBatch:       m.GetReadBatchSize(),
+		CheckpointAfter: m.GetCheckpointAfterTime(),
+		CheckpointMin:   m.GetCheckpointMinCount(),
+		CheckpointMax:   m.GetCheckpointMaxCount(),
+		MaxConsumers:    m.GetSubscriberMaxCount(),
+		Strategy:        strategy,
 	}
 }
 
@@ -78,8 +86,10 @@ func (c *session) manage(f *messages.Frame, do func(m *pb.CreatePersistentSubscr
 	}
 
 	// Each change writes an event that lists all groups, so that event counts against the session's write quota.
-	const entry = 512
-	id, completed, size := f.ID, f.Command+1, len(f.Body)+entry*c.server.groups.Count()
+	const entry = 512 // approximate size of one group in the stored list of groups
+	id := f.ID
+	completed := f.Command + 1
+	size := len(f.Body) + entry*c.server.groups.Count()
 	if err := c.reserve(size); err != nil {
 		return err
 	}

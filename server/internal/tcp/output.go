@@ -213,7 +213,8 @@ func (o *output) takeBatch(b *batch) bool {
 	b.urgent, o.urgent = o.urgent, b.urgent[:0]
 	b.chunks, o.chunks = o.chunks, b.chunks[:0]
 	b.dirty = o.dirty.length
-	o.bytes, o.frames = 0, 0
+	o.bytes = 0
+	o.frames = 0
 	b.endCause = o.endCause
 	o.open = false
 	confirmed := o.confirmed

@@ -12,7 +12,8 @@ import (
 // readAs returns a log reader that has the permissions of user u and encodes event numbers for this client.
 func (c *session) readAs(u *access.User) core.Reader {
 	r := c.server.node.Reader(u)
-	r.Log, r.Numbers32 = c.log, c.numbers32()
+	r.Log = c.log
+	r.Numbers32 = c.numbers32()
 	return r
 }
 
@@ -49,7 +50,8 @@ func (c *session) readStream(f *messages.Frame, u *access.User) error {
 	}
 
 	r := c.readAs(u)
-	p, b := r.AppendStreamPage(messages.AppendFrameStart(c.out.newPage(), replyCommand, f.ID, nil), &m)
+	b := messages.AppendFrameStart(c.out.newPage(), replyCommand, f.ID, nil)
+	p, b := r.AppendStreamPage(b, &m)
 	p.Last = c.numberForClient(p.Last)
 	if p.Result != messages.ReadStreamAccessDenied || c.server.dialect.Generation < core.Generation20 {
 		p.LastCommit = r.At
@@ -74,7 +76,9 @@ func (c *session) sendAllPage(f *messages.Frame, u *access.User, m *messages.All
 		replyCommand = messages.ReadAllEventsBackwardCompleted
 	}
 	r := c.readAs(u)
-	return c.sendPage(r.AppendAllPage(messages.AppendFrameStart(c.out.newPage(), replyCommand, f.ID, nil), m, nil))
+	b := messages.AppendFrameStart(c.out.newPage(), replyCommand, f.ID, nil)
+	b = r.AppendAllPage(b, m, nil)
+	return c.sendPage(b)
 }
 
 // sendPage queues the reply to a read and takes ownership of b. Like EventStoreDB, it sends the reply even if it

@@ -30,11 +30,13 @@ func (c *session) submitWrite(r *core.Request, size int, u *access.User) error {
 	// exception, because EventStoreDB first looks up the transaction's stream.
 	inTransaction := r.Command == messages.TransactionWrite || r.Command == messages.TransactionCommit
 	authDisabled := c.server.users.Anonymous() != nil // without authorization, EventStoreDB looks nothing up
-	if c.server.dialect.Generation < core.Generation20 || authDisabled || u.IsAdmin() && !inTransaction {
+	keepsOrder := c.server.dialect.Generation < core.Generation20 || authDisabled || (u.IsAdmin() && !inTransaction)
+	if keepsOrder {
 		return c.submit(r, size)
 	}
 
-	r.Requester, r.Size = c, size
+	r.Requester = c
+	r.Size = size
 	if err := c.reserve(size); err != nil {
 		return err
 	}

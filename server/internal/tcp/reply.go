@@ -26,7 +26,8 @@ func (c *session) Reply(o *core.Origin, done *core.Outcome) {
 	}
 
 	start := len(gathered.frames)
-	frames, err := messages.EndFrame(c.appendReply(gathered.frames, o, done), start)
+	frames := c.appendReply(gathered.frames, o, done)
+	frames, err := messages.EndFrame(frames, start)
 	if err != nil {
 		c.end(err)
 	}
@@ -93,7 +94,8 @@ func appendDeleteCompleted(b []byte, a *messages.AppendCompleted, current bool) 
 		m.Message = &a.Message
 		position = -1
 	}
-	m.PreparePosition, m.CommitPosition = &position, &position
+	m.PreparePosition = &position
+	m.CommitPosition = &position
 	if current {
 		m.CurrentVersion = &a.CurrentVersion
 	}
@@ -121,8 +123,13 @@ func appendTransactionReply(b []byte, o *core.Origin, done *core.Outcome) []byte
 			position = a.Commit
 		}
 		m = &pb.TransactionCommitCompleted{
-			TransactionId: &done.Transaction, Result: &a.Result, Message: &a.Message,
-			FirstEventNumber: &a.First, LastEventNumber: &a.Last, PreparePosition: &position, CommitPosition: &position,
+			TransactionId:    &done.Transaction,
+			Result:           &a.Result,
+			Message:          &a.Message,
+			FirstEventNumber: &a.First,
+			LastEventNumber:  &a.Last,
+			PreparePosition:  &position,
+			CommitPosition:   &position,
 		}
 	}
 

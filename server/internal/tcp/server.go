@@ -48,7 +48,12 @@ type Config struct {
 // New returns a server that does not accept connections yet.
 func New(cfg *Config) *Server {
 	return &Server{
-		node: cfg.Node, users: cfg.Users, groups: cfg.Groups, dialect: cfg.Dialect, log: cfg.Log, reject: cfg.Refuse,
+		node:     cfg.Node,
+		users:    cfg.Users,
+		groups:   cfg.Groups,
+		dialect:  cfg.Dialect,
+		log:      cfg.Log,
+		reject:   cfg.Refuse,
 		sessions: make(map[*session]struct{}),
 	}
 }

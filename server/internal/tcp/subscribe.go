@@ -87,7 +87,8 @@ func (c *session) subscribeTo(f *messages.Frame, u *access.User, sub *subscripti
 		return c.sendDropped(f.ID, pb.SubscriptionDropped_AccessDenied)
 	}
 
-	sub.session, sub.id = c, f.ID
+	sub.session = c
+	sub.id = f.ID
 	// Register the subscription before reading the log. Otherwise, an event committed between the two steps would not
 	// wake the subscription.
 	c.server.subscriptions.add(sub)
@@ -148,7 +149,8 @@ func (c *session) confirm(sub *subscription, command messages.Command, confirmat
 	o := c.out
 	o.mu.Lock()
 	err = o.add(frame)
-	sub.live, o.confirmed = true, true
+	sub.live = true
+	o.confirmed = true
 	o.markDirty(sub) // events may have been committed since the cursor was set
 	o.mu.Unlock()
 
@@ -223,7 +225,8 @@ func (r *registry) remove(sub *subscription) {
 	}
 
 	// The list may have been replaced since a call to dropAll. That is safe: Remove ignores elements of other lists.
-	if subs.Remove(sub.registered); subs.Len() == 0 {
+	subs.Remove(sub.registered)
+	if subs.Len() == 0 {
 		delete(r.byStream, sub.stream)
 	}
 }

@@ -18,7 +18,8 @@ func (c *session) writeEvents(f *messages.Frame, u *access.User) error {
 		return nil
 	}
 
-	r.ID, r.Command = f.ID, messages.WriteEvents
+	r.ID = f.ID
+	r.Command = messages.WriteEvents
 	if !c.mayWrite(u, r.Write.Stream) {
 		c.denyWrite(r)
 		return nil
@@ -42,8 +43,11 @@ func (c *session) deleteStream(f *messages.Frame, u *access.User) error {
 	}
 
 	r := c.server.node.NewRequest()
-	r.ID, r.Command = f.ID, messages.DeleteStream
-	r.Write.Stream, r.Write.Expected, r.Hard = stream, expected, m.GetHardDelete()
+	r.ID = f.ID
+	r.Command = messages.DeleteStream
+	r.Write.Stream = stream
+	r.Write.Expected = expected
+	r.Hard = m.GetHardDelete()
 	if !c.server.node.Access.Allowed(u, stream, access.Delete) {
 		c.denyWrite(r)
 		return nil
@@ -56,7 +60,8 @@ func (c *session) transactionStart(f *messages.Frame, u *access.User) error {
 	var m pb.TransactionStart
 	r := c.server.node.NewRequest()
 	ok := c.decode(&transactionStartShape, f, &m)
-	r.Write.Stream, r.Write.Expected = m.GetEventStreamId(), m.GetExpectedVersion()
+	r.Write.Stream = m.GetEventStreamId()
+	r.Write.Expected = m.GetExpectedVersion()
 	if !ok || r.Write.Expected < core.ExpectAny || !c.server.dialect.ValidWrite(&r.Write) {
 		return c.rejectMalformed(r, f)
 	}
@@ -64,7 +69,8 @@ func (c *session) transactionStart(f *messages.Frame, u *access.User) error {
 	r.Transaction = -1
 	if !c.server.node.Access.Allowed(u, r.Write.Stream, access.Write) {
 		if c.server.dialect.Generation >= core.Generation20 { // from 20.6 on, even a follower replies itself
-			r.ID, r.Command = f.ID, f.Command
+			r.ID = f.ID
+			r.Command = f.Command
 			c.denyWrite(r)
 			return nil
 		}
@@ -82,7 +88,11 @@ func (c *session) transactionWrite(f *messages.Frame, u *access.User) error {
 		id, err := messages.ParseGUID(e.GetEventId())
 		ok = ok && err == nil
 		r.Write.Events = append(r.Write.Events, messages.NewEvent{
-			ID: id, Type: e.GetEventType(), ContentType: e.GetDataContentType(), Data: e.GetData(), Metadata: e.GetMetadata(),
+			ID:          id,
+			Type:        e.GetEventType(),
+			ContentType: e.GetDataContentType(),
+			Data:        e.GetData(),
+			Metadata:    e.GetMetadata(),
 		})
 	}
 	if !ok || !c.server.dialect.ValidEvents(r.Write.Events) {
@@ -112,7 +122,9 @@ func (c *session) rejectMalformed(r *core.Request, f *messages.Frame) error {
 }
 
 func (c *session) submitTransaction(r *core.Request, f *messages.Frame, u *access.User) error {
-	r.ID, r.Command, r.User = f.ID, f.Command, u
+	r.ID = f.ID
+	r.Command = f.Command
+	r.User = u
 	return c.submitWrite(r, len(f.Body), u)
 }
 
@@ -128,6 +140,8 @@ func (c *session) scavengeDatabase(f *messages.Frame, u *access.User) error {
 	}
 
 	r := c.server.node.NewRequest()
-	r.ID, r.Command, r.User = f.ID, f.Command, u
+	r.ID = f.ID
+	r.Command = f.Command
+	r.User = u
 	return c.submit(r, 0)
 }

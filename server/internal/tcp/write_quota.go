@@ -20,7 +20,8 @@ type writeQuota struct {
 
 // submit adds a request to the next batch for the log writer. It blocks while the session's write quota is used up.
 func (c *session) submit(r *core.Request, size int) error {
-	r.Requester, r.Size = c, size
+	r.Requester = c
+	r.Size = size
 	if err := c.reserve(size); err != nil {
 		return err
 	}
@@ -57,7 +58,8 @@ func (o *output) reserveQuota(size int) bool {
 	defer o.mu.Unlock()
 
 	s := &o.quota
-	if s.requests > 0 && (s.requests >= maxQuotaRequests || s.bytes+size > maxQuotaBytes) {
+	full := s.requests >= maxQuotaRequests || s.bytes+size > maxQuotaBytes
+	if s.requests > 0 && full {
 		s.waiting = true
 		return false
 	}
