@@ -58,8 +58,7 @@ func (n *node) needsElection() bool {
 	return n.promised <= n.decided && !n.leads && (n.leaderGone || n.state == Unknown)
 }
 
-// scheduleElection schedules an election after a delay. The election starts only if it is still needed and a majority
-// is alive.
+// scheduleElection starts an election after a delay, if the node then still needs one and can see a majority.
 func (n *node) scheduleElection(after time.Duration) {
 	if n.electionPending {
 		return
@@ -118,7 +117,7 @@ func (n *node) answerCoordinator(coordinator *node, ballot int) {
 		return
 	}
 
-	// A rejection carries our higher ballot, so that the coordinator abandons its election.
+	// A rejection carries the ballot that we have accepted. If that is higher, the coordinator abandons its election.
 	if ballot <= n.promised {
 		promised := n.promised
 		n.world.send(n, coordinator, func() {

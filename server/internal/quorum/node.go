@@ -64,7 +64,7 @@ type node struct {
 	replaced        bool        // marks a planned handover, in which the leader publishes only committed entries
 	exposed         int         // the number of entries, committed or not, visible after the leader stepped down
 	replicas        map[int]int // maps each subscribed replica's ID to the length of its log
-	term            uint64      // changes when the node gains or loses a leader, which invalidates older timers
+	term            uint64      // changes with each new or abandoned leader, which cancels the old term's steps
 	wasSlave        bool        // true if the node has reached the Slave state since it started
 }
 

@@ -4,7 +4,7 @@ import "time"
 
 const (
 	resignCheckInterval = 5 * time.Millisecond // how often a resigning leader checks whether its log is committed
-	// resignPatience is how long a resigning leader waits for its log to be committed. Its writes time out before then.
+	// resignTimeout is how long a resigning leader waits for its log to be committed. Its writes time out before then.
 	resignTimeout = 3 * time.Second
 )
 
@@ -40,7 +40,8 @@ func (n *node) finishResignation(term uint64, deadline time.Time) {
 // nodes that it can reach know so. The caller repeats the call until then, and finally calls EndPromotion.
 //
 // The promoted node wins elections against nodes with the same log. Once it has caught up, the current leader resigns.
-// If it can reach no leader, it starts an election. If a node with a newer log wins, that node resigns next.
+// If the promoted node can reach no leader, it starts an election. If a node with a newer log wins, that node resigns
+// next.
 func (w *World) Promote(id int) (done bool) {
 	n := w.nodes[id]
 	w.promoted = n

@@ -93,11 +93,13 @@ type delayRange struct{ shortest, longest time.Duration }
 var (
 	detectionDelay = delayRange{21 * time.Millisecond, 268 * time.Millisecond} // time to notice that a peer is down
 	electionDelay  = delayRange{20 * time.Millisecond, 1200 * time.Millisecond}
-	joinDelay      = delayRange{300 * time.Millisecond, 900 * time.Millisecond} // election delay if there is no leader
-	rejoinDelay    = delayRange{2 * time.Second, 3 * time.Second}               // election delay if there is a leader
 	takeoverDelay  = delayRange{10 * time.Millisecond, 100 * time.Millisecond}
 	subscribeDelay = delayRange{10 * time.Millisecond, 60 * time.Millisecond}
 	catchUpDelay   = delayRange{10 * time.Millisecond, 40 * time.Millisecond}
+
+	// A node in the Unknown state, such as a new node, waits this long before it starts an election.
+	joinDelay   = delayRange{300 * time.Millisecond, 900 * time.Millisecond} // if gossip shows no leader
+	rejoinDelay = delayRange{2 * time.Second, 3 * time.Second}               // if gossip shows a leader
 )
 
 // New returns a cluster whose nodes are all down. The seed determines all random delays and IDs.

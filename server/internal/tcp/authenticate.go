@@ -68,7 +68,7 @@ func (c *session) user(f *messages.Frame) (*access.User, error) {
 	return c.server.users.Anonymous(), nil
 }
 
-// verifyCredentials checks a login and password and returns their user. It caches a successful check in memo until any
+// verifyCredentials checks a login and password and returns their user. A successful check is kept in cache until any
 // user account changes.
 func (c *session) verifyCredentials(cache *credentials, login, password []byte) (*access.User, error) {
 	version := c.server.users.Version()

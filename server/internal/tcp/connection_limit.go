@@ -58,7 +58,7 @@ func (s *Server) idlest() (idlest *session) {
 		idle := now.Sub(time.Unix(0, c.idleSince.Load()))
 		switch {
 		case !c.gotFrame.Load() && idle >= core.UnusedAfter:
-			idle += firstFrameDeadline + idleAfter // connections that never sent a frame are evicted first
+			idle += firstFrameDeadline + idleAfter // prefer to evict a connection that never sent a frame
 		case c.hasSubscribed.Load() || idle < idleAfter:
 			continue
 		}
@@ -85,7 +85,7 @@ func (c *session) recordRequest(command messages.Command) {
 // the limit is restricted to health checks until enough other connections have closed. Only the read goroutine calls
 // it.
 func (c *session) withinConnectionLimit(command messages.Command) bool {
-	// IdentifyClient gets here only when we imitate 3.9.3, which must reject it as an unknown command.
+	// IdentifyClient gets here only if the dialect lacks it, as 3.9.3 does. It is then rejected as an unknown command.
 	if !c.overLimit || command == messages.Ping || command == messages.IdentifyClient {
 		return true
 	}

@@ -92,8 +92,8 @@ func (o *output) takeDirty() *subscription {
 	return sub
 }
 
-// requeue requeues a subscription that has more events to deliver. No wake-up is needed, because the write goroutine
-// checks the queue before it sleeps.
+// requeue puts a subscription that has more events to deliver at the end of the queue. No wake-up is needed, because
+// the write goroutine checks the queue before it sleeps.
 func (c *session) requeue(sub *subscription) {
 	c.out.mu.Lock()
 	c.out.markDirty(sub)

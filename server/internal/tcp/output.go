@@ -17,7 +17,7 @@ import (
 const (
 	maxPendingBytes  = 10 << 20
 	maxPendingFrames = 50_000
-	// maxPendingBytesOf3 protects our memory when imitating versions before 4.1, which limit only the frame count.
+	// maxPendingBytesV3 protects our memory when imitating versions before 4.1, which limit only the frame count.
 	maxPendingBytesV3 = 512 << 20
 	// sendPiece is the size of the pieces in which large output is written, so that the pending count falls gradually.
 	sendPiece = 256 << 10
@@ -39,8 +39,8 @@ type output struct {
 	// wake signals the write goroutine that there is data to send. It buffers one signal, senders never block, and it
 	// is never closed.
 	wake chan struct{}
-	// room wakes the read goroutine when part of the session's write quota is released. It buffers one signal, senders
-	// never block, and it is never closed.
+	// quotaFreed wakes the read goroutine when part of the session's write quota is released. It buffers one signal,
+	// senders never block, and it is never closed.
 	quotaFreed chan struct{}
 
 	maxBytes int
@@ -195,7 +195,7 @@ func (o *output) newChunk(size int) []byte {
 type batch struct {
 	urgent      []byte
 	chunks      [][]byte
-	events      []byte      // holds subscription frames, which bypass the queue and its limits
+	events      []byte      // holds subscription frames, which bypass the queue; deliverLimit bounds their size
 	eventsFirst bool        // true if subscription events are written before replies
 	buffers     net.Buffers // lists all data of the batch in the order in which it is written
 	rest        net.Buffers // the data that has not been written yet

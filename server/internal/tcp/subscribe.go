@@ -41,7 +41,7 @@ type subscription struct {
 	seen     int32          // counts the events examined since the last checkpoint frame
 
 	// The mutex of the session's output guards these fields.
-	live         bool
+	live         bool          // set once the confirmation is queued, which allows events to be delivered
 	dirty        bool          // true while the subscription is queued to be checked for new events
 	nextDirty    *subscription // links the queue of subscriptions that may have new events
 	unsubscribed bool          // set once the client or the server has canceled the subscription

@@ -81,8 +81,8 @@ func (o *output) releaseBytes(size int) {
 	}
 }
 
-// sendReplies queues replies for the client and returns their requests to the session's write quota. The log writer's
-// goroutine calls it.
+// sendReplies queues replies for the client and returns their requests to the session's write quota. It is usually
+// called on the log writer's goroutine.
 func (o *output) sendReplies(frames []byte, requests, size int) error {
 	o.mu.Lock()
 	err := o.add(frames)
