@@ -97,7 +97,9 @@ func (n *node) announce() (known bool) {
 		}
 		known = known && other.leader == n.id && w.Settled(other.id)
 		for i, m := range other.view {
-			known = known && (!w.InTouch(n.id, i) || m.Alive && m.State == w.nodes[i].state)
+			if w.InTouch(n.id, i) {
+				known = known && m.Alive && m.State == w.nodes[i].state
+			}
 		}
 	}
 

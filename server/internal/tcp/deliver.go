@@ -135,9 +135,10 @@ func (c *session) deliver(sub *subscription, v core.View, b *batch) (more bool, 
 		}
 
 		sub.advance(r)
-		if encodeErr == nil {
-			b.events, encodeErr = sub.appendCheckpoint(b.events, r.Position())
+		if encodeErr != nil {
+			return false
 		}
+		b.events, encodeErr = sub.appendCheckpoint(b.events, r.Position())
 		return encodeErr == nil
 	}
 

@@ -34,7 +34,10 @@ func (c *session) unknownVersion() bool { return c.version.Load() > 1 }
 // no others. Before 22.6, it is also the case if the client announced protocol version 0 or no version at all.
 func (c *session) numbers32() bool {
 	d := c.server.dialect
-	return d.Numbers32 || c.version.Load() == 0 && d.Generation < core.Generation226
+	if d.Numbers32 {
+		return true
+	}
+	return c.version.Load() == 0 && d.Generation < core.Generation226
 }
 
 // numberForClient converts the event number that marks a deleted stream to its 32-bit form if the client needs that.

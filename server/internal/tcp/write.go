@@ -36,7 +36,8 @@ func (c *session) deleteStream(f *messages.Frame, u *access.User) error {
 	}
 
 	stream, expected := dotnet.DecodeUTF8(m.GetEventStreamId()), m.GetExpectedVersion()
-	validVersion := expected >= core.ExpectAny || expected == core.ExpectStreamExists && c.server.dialect.Generation >= core.Generation2110
+	validStreamExists := expected == core.ExpectStreamExists && c.server.dialect.Generation >= core.Generation2110
+	validVersion := expected >= core.ExpectAny || validStreamExists
 	if stream == "" || !validVersion {
 		c.badRequest(f, "")
 		return nil
