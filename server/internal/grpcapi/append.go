@@ -14,20 +14,23 @@ import (
 	"github.com/goeventstore/eventstore/server/internal/core"
 )
 
-// appendToStream serves Append. It stores nothing before the client has sent all events.
+// appendToStream handles the Append method. Nothing is stored until the client has sent all of its events.
 func (c *call) appendToStream() error {
 	c.body = bufio.NewReaderSize(c.body, 2<<10)
 	var d singleWrite
 	defer d.discard(c)
+
 	if err := d.receiveOptions(c, access.Write); err != nil {
 		return err
 	}
 	if err := d.receiveEvents(c); err != nil {
 		return err
 	}
+
 	if err := d.write(c); err != nil {
 		return err
 	}
+
 	if d.outcome.Answer.Result == messages.WrongExpectedVersion {
 		return c.queue(&rpcpb.WriteReply{Result: &rpcpb.WriteReply_Conflict_{Conflict: d.conflict()}})
 	}
@@ -36,17 +39,19 @@ func (c *call) appendToStream() error {
 	return nil
 }
 
-// deleteStream serves Delete, and Tombstone if hard is true.
+// deleteStream handles the Delete method, or the Tombstone method if hard is true.
 func (c *call) deleteStream(hard bool) error {
 	var d singleWrite
 	defer d.discard(c)
 	if err := d.receiveOptions(c, access.Delete); err != nil {
 		return err
 	}
+
 	d.request.Command, d.request.Hard = messages.DeleteStream, hard
 	if err := d.write(c); err != nil {
 		return err
 	}
+
 	a := &d.outcome.Answer
 	if a.Result == messages.WrongExpectedVersion {
 		return rpc.NewStatus(rpc.FailedPrecondition,
@@ -57,10 +62,11 @@ func (c *call) deleteStream(hard bool) error {
 	return c.queue(&rpcpb.DeletionReply{Position: &rpcpb.Position{Commit: uint64(a.Commit), Prepare: uint64(a.Prepare)}})
 }
 
-// singleWrite is a write with a call of its own. It implements core.Requester.
+// singleWrite is an append or a delete that has a gRPC call to itself. It implements core.Requester to receive its
+// result.
 type singleWrite struct {
 	draft
-	done chan struct{} // closed by Reply
+	done chan struct{} // closed when the result has arrived
 }
 
 func (d *singleWrite) Reply(_ *core.Origin, outcome *core.Outcome) {
@@ -73,11 +79,13 @@ func (d *singleWrite) BodyReleased(int) {}
 
 var errWriteOrder = invalidRequest("The first message must contain the options, and each later message an event.")
 
+// receiveOptions reads and validates the first request, which names the stream and its expected version.
 func (d *singleWrite) receiveOptions(c *call, right access.Right) error {
 	b, err := c.next()
 	if err != nil && !errors.Is(err, io.EOF) {
 		return err
 	}
+
 	var m rpc.WriteRequest
 	if err := m.Decode(b, nil); err != nil {
 		return undecodable(err)
@@ -85,6 +93,7 @@ func (d *singleWrite) receiveOptions(c *call, right access.Right) error {
 	if !m.HasOptions {
 		return errWriteOrder
 	}
+
 	if status := d.begin(c, &m.Options, nil, right); status != nil {
 		return status
 	}
@@ -101,23 +110,27 @@ func (d *singleWrite) receiveEvents(c *call) error {
 		case err != nil:
 			return err
 		}
+
 		if err := m.Decode(b, nil); err != nil {
 			return undecodable(err)
 		}
 		if !m.HasEvent {
 			return errWriteOrder
 		}
+
 		if status := d.add(c, &m.Event); status != nil {
 			return status
 		}
 	}
 }
 
-// write submits the draft and waits for its outcome. It returns nil for a success and for a wrong expected version.
+// write submits the append or delete and waits for its result. A wrong expected version is not returned as an error, so
+// the caller must check d.outcome for it.
 func (d *singleWrite) write(c *call) error {
 	if err := c.takesWrites(c.requiresLeader()); err != nil {
 		return err
 	}
+
 	d.done = make(chan struct{})
 	d.submit(c, d)
 	select {
@@ -125,6 +138,7 @@ func (d *singleWrite) write(c *call) error {
 	case <-c.ctx.Done():
 		return c.ctx.Err()
 	}
+
 	switch o := &d.outcome; {
 	case o.NotReady:
 		return errNotReady
@@ -138,7 +152,7 @@ func (d *singleWrite) write(c *call) error {
 	return nil
 }
 
-// conflict returns the reply to an append with a wrong expected version.
+// conflict builds the reply to an append that failed because its expected version was wrong.
 func (d *singleWrite) conflict() *rpcpb.WriteReply_Conflict {
 	expected := uint64(d.expected)
 	m := &rpcpb.WriteReply_Conflict{
@@ -146,10 +160,12 @@ func (d *singleWrite) conflict() *rpcpb.WriteReply_Conflict {
 		Current:     &rpcpb.WriteReply_Conflict_CurrentNoStream{},
 		OldExpected: &rpcpb.WriteReply_Conflict_OldExpectedNumber{OldExpectedNumber: expected},
 	}
+
 	if current := d.outcome.Answer.CurrentVersion; current >= 0 {
 		m.OldCurrent = &rpcpb.WriteReply_Conflict_OldCurrentNumber{OldCurrentNumber: uint64(current)}
 		m.Current = &rpcpb.WriteReply_Conflict_CurrentNumber{CurrentNumber: uint64(current)}
 	}
+
 	switch d.expect {
 	case rpc.ExpectNumber:
 		m.Expected = &rpcpb.WriteReply_Conflict_ExpectedNumber{ExpectedNumber: expected}

@@ -16,44 +16,47 @@ import (
 	"github.com/goeventstore/eventstore/server/internal/held"
 )
 
-// Limits of a call of BatchAppend. At the first three the call takes no more requests until replies have left.
+// These limits bound the memory of one BatchAppend call.
 const (
-	maxBatchAppends = 1024       // appends whose replies are not sent
-	maxBatchBytes   = 4 << 20    // their sizes; the last one may exceed it
-	maxBatchReplies = held.Block // the stream names in replies that are ready
+	// When any of these three limits is reached, the call stops reading requests until it has sent some replies.
+	maxBatchAppends = 1024       // number of unanswered appends
+	maxBatchBytes   = 4 << 20    // total size of unanswered appends; the last append may exceed it
+	maxBatchReplies = held.Block // total length of the stream names in replies that are waiting to be sent
 
-	maxBatchUnfinished = 64              // appends whose final part is missing
-	batchPartTimeout   = 2 * time.Second // how long such an append waits for its next part
-	maxBatchID         = 64              // the size of an encoded correlation id
+	maxBatchUnfinished = 64              // how many appends may be waiting for their final part
+	batchPartTimeout   = 2 * time.Second // how long an unfinished append may wait for its next part
+	maxBatchID         = 64              // the maximum size of an encoded correlation ID
 )
 
-// batch is a call of BatchAppend. A second goroutine receives the appends and submits them in their order. The writer
-// puts them into done, and the goroutine of the call sends their replies.
+// batch holds the state of a BatchAppend call, in which a client streams many independent appends.
+//
+// A background goroutine receives the appends and submits them in order. The node's writer queues each result, and the
+// handler's goroutine sends the replies.
 type batch struct {
 	*call
-	names       messages.Names // only for the goroutine that receives
+	names       messages.Names // used only by the receiving goroutine
 	needsLeader bool
 
-	wake chan struct{} // tells the goroutine of the call that done or unfinished has changed
-	sent chan struct{} // tells the goroutine that receives that replies have left
+	wake chan struct{} // wakes the handler when a reply is ready or an append starts waiting for a part
+	sent chan struct{} // wakes the receiving goroutine when replies have been sent
 
 	mu         sync.Mutex
-	done       []*batchWrite // those whose replies are ready
-	doneBytes  int           // see maxBatchReplies
-	appends    int           // see maxBatchAppends
-	bytes      int           // see maxBatchBytes
+	done       []*batchWrite // the appends whose replies are ready to be sent
+	doneBytes  int           // the total length of the stream names in the ready replies
+	appends    int           // the number of submitted or rejected appends that are still unanswered
+	bytes      int           // the total size of the unanswered appends
 	unfinished map[uuid.UUID]*batchWrite
 }
 
-// batchWrite is an append of a batch. It implements core.Requester.
+// batchWrite is one append within a BatchAppend call. It implements core.Requester to receive its result.
 type batchWrite struct {
 	draft
 	batch   *batch
-	id      []byte // the encoded correlation id
+	id      []byte // the encoded correlation ID, which the reply repeats
 	idSpace [24]byte
-	refusal *rpc.Status   // why the writer has not got it
-	timeout time.Duration // for each further part
-	due     time.Time     // of the next part
+	refusal *rpc.Status   // set if the append was rejected before it was submitted
+	timeout time.Duration // how long to wait for each further part of the append
+	due     time.Time     // the append times out if its next part has not arrived by then
 }
 
 func (w *batchWrite) Reply(_ *core.Origin, outcome *core.Outcome) {
@@ -66,13 +69,14 @@ func (w *batchWrite) Reply(_ *core.Origin, outcome *core.Outcome) {
 func (w *batchWrite) Flush()           { core.Signal(w.batch.wake) }
 func (w *batchWrite) BodyReleased(int) {}
 
-// ready queues the reply to an append. The caller has the lock.
+// ready queues the reply to a completed append. The caller must hold b.mu.
 func (b *batch) ready(w *batchWrite) {
 	b.done = append(b.done, w)
 	b.doneBytes += len(w.stream)
 }
 
-// batchAppend serves BatchAppend. When the requests end, it still replies to the appends that the writer has.
+// batchAppend handles the BatchAppend method. After the client stops sending, it keeps running until every submitted
+// append has been answered.
 func (c *call) batchAppend() error {
 	c.body = bufio.NewReaderSize(c.body, 16<<10)
 	b := &batch{
@@ -80,8 +84,10 @@ func (c *call) batchAppend() error {
 		unfinished: make(map[uuid.UUID]*batchWrite),
 	}
 	received := c.receiveBeside(b.receiveAll)
+
 	timer := time.NewTimer(batchPartTimeout)
 	defer timer.Stop()
+
 	var cause error
 	var done []*batchWrite
 	for {
@@ -96,6 +102,7 @@ func (c *call) batchAppend() error {
 		case !due.IsZero():
 			timer.Reset(time.Until(due))
 		}
+
 		select {
 		case <-b.wake:
 		case <-timer.C:
@@ -109,11 +116,12 @@ func (c *call) batchAppend() error {
 	}
 }
 
-// takeDone returns the appends whose replies are ready, and when the next unfinished one times out. It keeps spare for
-// the next appends.
+// takeDone removes and returns the appends that are ready to be answered, including any that have just timed out. due
+// is the time of the next timeout, or zero. The batch reuses spare as its new, empty queue.
 func (b *batch) takeDone(spare []*batchWrite) (done []*batchWrite, due time.Time) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
+
 	for id, w := range b.unfinished {
 		if time.Until(w.due) <= 0 {
 			delete(b.unfinished, id)
@@ -122,11 +130,12 @@ func (b *batch) takeDone(spare []*batchWrite) (done []*batchWrite, due time.Time
 			due = w.due
 		}
 	}
+
 	done, b.done, b.doneBytes = b.done, spare, 0
 	return done, due
 }
 
-// refuse ends an append that the writer has not got. The caller has the lock.
+// refuse fails an append that has not been submitted, and queues its error reply. The caller must hold b.mu.
 func (b *batch) refuse(w *batchWrite, status *rpc.Status) {
 	w.discard(b.call)
 	w.refusal, w.size = status, 0
@@ -134,7 +143,7 @@ func (b *batch) refuse(w *batchWrite, status *rpc.Status) {
 	b.ready(w)
 }
 
-// sendReplies sends the replies to appends, and returns how many others have none yet.
+// sendReplies sends a reply for each append in done, and returns the number of appends that are still unanswered.
 func (b *batch) sendReplies(done []*batchWrite) (left int, err error) {
 	size := 0
 	for _, w := range done {
@@ -148,11 +157,13 @@ func (b *batch) sendReplies(done []*batchWrite) (left int, err error) {
 		size += w.size
 	}
 	clear(done)
+
 	b.mu.Lock()
 	b.appends -= len(done)
 	b.bytes -= size
 	left = b.appends
 	b.mu.Unlock()
+
 	if len(done) == 0 {
 		return left, nil
 	}
@@ -160,7 +171,8 @@ func (b *batch) sendReplies(done []*batchWrite) (left int, err error) {
 	return left, b.flush()
 }
 
-// receiveAll receives requests until they end, or until the whole call has to end.
+// receiveAll reads and processes requests until the client stops sending or an error ends the call. It then rejects any
+// append whose final part is missing.
 func (b *batch) receiveAll() error {
 	defer func() {
 		b.mu.Lock()
@@ -170,11 +182,13 @@ func (b *batch) receiveAll() error {
 			b.refuse(w, errBatchUnfinished)
 		}
 	}()
+
 	var m rpc.BatchRequest
 	for {
 		if err := b.waitForRoom(); err != nil {
 			return err
 		}
+
 		encoded, err := b.next()
 		switch {
 		case errors.Is(err, io.EOF):
@@ -182,6 +196,7 @@ func (b *batch) receiveAll() error {
 		case err != nil:
 			return err
 		}
+
 		if err := m.Decode(encoded); err != nil {
 			return undecodable(err)
 		}
@@ -191,7 +206,8 @@ func (b *batch) receiveAll() error {
 	}
 }
 
-// waitForRoom waits until the call is below its limits.
+// waitForRoom blocks while too many appends are unanswered, or they use too much memory. This slows down a client that
+// sends faster than it reads.
 func (b *batch) waitForRoom() error {
 	for {
 		b.mu.Lock()
@@ -200,6 +216,7 @@ func (b *batch) waitForRoom() error {
 		if !full {
 			return nil
 		}
+
 		b.forget()
 		select {
 		case <-b.sent:
@@ -209,13 +226,15 @@ func (b *batch) waitForRoom() error {
 	}
 }
 
-// receivePart handles a request. An error ends the whole call.
+// receivePart processes one request, which starts or continues an append. A returned error ends the whole call, whereas
+// a problem with just this append is reported in its reply.
 func (b *batch) receivePart(m *rpc.BatchRequest) error {
 	b.mu.Lock()
 	w := b.unfinished[m.ID]
 	delete(b.unfinished, m.ID)
 	others := len(b.unfinished)
 	b.mu.Unlock()
+
 	var status *rpc.Status
 	switch {
 	case w != nil:
@@ -224,12 +243,14 @@ func (b *batch) receivePart(m *rpc.BatchRequest) error {
 	case m.ID == uuid.UUID{}:
 		return errBatchID
 	default:
-		return nil // it is a further part of an append that was refused
+		return nil // ignore the remaining parts of an append that was already rejected
 	}
+
 	var err error
 	if status == nil {
 		status, err = b.addEvents(w, m)
 	}
+
 	switch {
 	case status != nil || err != nil:
 	case m.Final:
@@ -245,11 +266,13 @@ func (b *batch) receivePart(m *rpc.BatchRequest) error {
 		w.discard(b.call)
 		return err
 	}
+
 	b.pass(w, m, status)
 	return nil
 }
 
-// pass refuses an append, keeps it until its next part, or submits it.
+// pass moves an append on after one of its parts has been read. It rejects the append if refusal is set, submits it if
+// the part was the final one, and otherwise keeps it until the next part arrives.
 func (b *batch) pass(w *batchWrite, m *rpc.BatchRequest, refusal *rpc.Status) {
 	b.mu.Lock()
 	switch {
@@ -262,6 +285,7 @@ func (b *batch) pass(w *batchWrite, m *rpc.BatchRequest, refusal *rpc.Status) {
 		b.bytes += w.size
 	}
 	b.mu.Unlock()
+
 	if refusal == nil && m.Final {
 		w.submit(b.call, w)
 	} else {
@@ -269,12 +293,14 @@ func (b *batch) pass(w *batchWrite, m *rpc.BatchRequest, refusal *rpc.Status) {
 	}
 }
 
-// beginWrite begins an append with its first part.
+// beginWrite creates an append from its first part. If the options are invalid, it also returns the status to reply
+// with.
 func (b *batch) beginWrite(m *rpc.BatchRequest) (*batchWrite, *rpc.Status) {
 	w := &batchWrite{batch: b, timeout: partTimeout(&m.Options)}
 	if len(m.EncodedID) <= maxBatchID {
 		w.id = append(w.idSpace[:0], m.EncodedID...)
 	}
+
 	status := w.begin(b.call, &m.Options, &b.names, access.Write)
 	switch {
 	case status != nil:
@@ -286,7 +312,8 @@ func (b *batch) beginWrite(m *rpc.BatchRequest) (*batchWrite, *rpc.Status) {
 	return w, status
 }
 
-// addEvents adds the events of a part. The status refuses the append, and the error ends the whole call.
+// addEvents adds the events in request m to the append w. A returned status fails only this append, whereas a returned
+// error ends the whole call.
 func (b *batch) addEvents(w *batchWrite, m *rpc.BatchRequest) (*rpc.Status, error) {
 	var e rpc.ProposedEvent
 	for {
@@ -299,9 +326,10 @@ func (b *batch) addEvents(w *batchWrite, m *rpc.BatchRequest) (*rpc.Status, erro
 	}
 }
 
-// partTimeout returns how long an append waits for its next part. It is not positive if the time of the append is over.
+// partTimeout returns how long an append may wait for its next part. The result is zero or negative if the client's
+// deadline has already passed.
 func partTimeout(o *rpc.WriteOptions) time.Duration {
-	const far = 1 << 33 // seconds that still fit into a duration
+	const far = 1 << 33 // clamping to this many seconds keeps a time.Duration from overflowing
 	seconds := min(max(o.Seconds, -far), far)
 	switch {
 	case o.HasDeadline:

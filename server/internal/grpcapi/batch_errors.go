@@ -9,23 +9,24 @@ import (
 	"github.com/goeventstore/eventstore/server/internal/core"
 )
 
-// Refusals that only an append of a batch can get.
+// These errors reject a single append within a BatchAppend call.
 var (
 	errBatchTimeout    = rpc.NewStatus(rpc.DeadlineExceeded, "Timeout")
 	errBatchID         = invalidRequest("The request has no valid correlation id.")
 	errBatchUnfinished = invalidRequest("The requests ended before the final part of the append.")
 )
 
-// encodedError returns the error in the reply to an append, nil if it has succeeded.
+// encodedError returns the encoded error for the append's reply, or nil if the append succeeded.
 func (w *batchWrite) encodedError() []byte {
 	if w.refusal == nil && !w.outcome.Failed() {
 		return nil
 	}
-	encoded, _ := proto.Marshal(w.failure()) // it fails only for a string that is not UTF-8
+	encoded, _ := proto.Marshal(w.failure()) // Marshal fails only if a string is not valid UTF-8
 	return encoded
 }
 
-// failure returns the error of an append. Official clients tell errors apart by the type of the detail.
+// failure builds the status that tells the client why the append failed. Official clients identify the error by the
+// type of the attached detail.
 func (w *batchWrite) failure() *rpcpb.Status {
 	switch w.tooLarge.(type) {
 	case *rpcpb.BatchReply_TooLarge:
@@ -33,12 +34,13 @@ func (w *batchWrite) failure() *rpcpb.Status {
 	case *rpcpb.BatchReply_EventTooLarge:
 		return batchError(rpc.InvalidArgument, "MaximumAppendEventSizeExceeded", w.tooLarge)
 	}
+
 	switch o := &w.outcome; {
-	case w.refusal == errNotReady || o.NotReady: // a real server forgets the code
+	case w.refusal == errNotReady || o.NotReady: // a real server omits the status code here, so we do too
 		return &rpcpb.Status{Message: errNotReady.Message, Details: []*rpcpb.Status_Detail{{TypeUrl: "type.googleapis.com/google.protobuf.Empty"}}}
 	case w.refusal == errDenied:
 		return batchError(rpc.PermissionDenied, "AccessDenied", nil)
-	case w.refusal == errNoMemory || w.refusal == errBatchTimeout: // the client may try again
+	case w.refusal == errNoMemory || w.refusal == errBatchTimeout: // reported as a timeout, because the client may retry
 	case w.refusal != nil:
 		return batchError(rpc.InvalidArgument, "BadRequest", &rpcpb.BatchReply_BadRequest{Message: w.refusal.Message})
 	case o.Refusal != "":
@@ -53,9 +55,10 @@ func (w *batchWrite) failure() *rpcpb.Status {
 	return batchError(rpc.DeadlineExceeded, "Timeout", nil)
 }
 
-// batchError returns an error with a detail of the named type. detail is nil for a type without fields.
+// batchError builds the status of a failed append, with a detail of the protobuf type called name. Pass a nil detail if
+// that type has no fields.
 func batchError(code rpc.Code, name string, detail proto.Message) *rpcpb.Status {
-	value, _ := proto.Marshal(detail) // it fails only for a string that is not UTF-8
+	value, _ := proto.Marshal(detail) // Marshal fails only if a string is not valid UTF-8
 	return &rpcpb.Status{
 		Code: int32(code), Message: name,
 		Details: []*rpcpb.Status_Detail{{TypeUrl: "type.googleapis.com/event_store.client." + name, Value: value}},
@@ -67,6 +70,7 @@ func (w *batchWrite) conflict() *rpcpb.BatchReply_Conflict {
 	if current := w.outcome.Answer.CurrentVersion; current >= 0 {
 		m.Current = &rpcpb.BatchReply_Conflict_CurrentNumber{CurrentNumber: uint64(current)}
 	}
+
 	switch w.expected {
 	case core.ExpectAny:
 		m.Expected = &rpcpb.BatchReply_Conflict_ExpectedAny{}

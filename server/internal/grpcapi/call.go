@@ -21,8 +21,10 @@ import (
 	"github.com/goeventstore/eventstore/server/internal/held"
 )
 
-// call is a call in progress. One goroutine receives its requests, and one sends its replies. That is the same one
-// unless the method uses receiveBeside.
+// call holds the state of one gRPC call while it is being served.
+//
+// Normally a single goroutine receives the requests and sends the replies. A handler may move the receiving to a second
+// goroutine.
 type call struct {
 	*Server
 	ctx     context.Context //nolint:containedctx // the context of this call
@@ -32,22 +34,24 @@ type call struct {
 	method  *method
 	user    *access.User // nil for an anonymous user
 
-	body      io.Reader // that of the request; a method with many requests puts a buffer before it
+	body      io.Reader // the request body; handlers that read many requests wrap it in a buffer
 	head      [rpc.HeadSize]byte
-	in        []byte         // the last request
-	received  *held.Transfer // counts in if it is large
-	receiving sync.WaitGroup // the goroutine of receiveBeside
+	in        []byte         // the most recently received request
+	received  *held.Transfer // the memory reservation for the current request; nil if the request is small
+	receiving sync.WaitGroup // tracks the background goroutine that receives requests, if there is one
 
-	out      []byte         // replies with their heads that are not sent yet
-	sending  *held.Transfer // counts out if it is large
-	reserved int            // the size that sending counts
-	wanted   int            // the size of the reply for which room has returned false
-	replied  bool           // the headers were sent
+	out      []byte         // encoded replies that are waiting to be sent
+	sending  *held.Transfer // the memory reservation for a large reply, or nil
+	reserved int            // the number of bytes reserved for a large reply
+	wanted   int            // the size of a reply that did not fit; the next flush makes space for it
+	replied  bool           // the response headers have been sent
 }
 
-// next returns the next request, and io.EOF after the last one. The bytes stay valid until the next call.
+// next reads the next request from the client, or returns io.EOF if there are no more. The returned bytes are valid
+// only until the following request is read.
 func (c *call) next() ([]byte, error) {
 	c.forget()
+
 	size, err := rpc.ReadHead(c.body, &c.head)
 	switch {
 	case c.ctx.Err() != nil:
@@ -64,6 +68,7 @@ func (c *call) next() ([]byte, error) {
 			return nil, errNoMemory
 		}
 	}
+
 	c.in = slices.Grow(c.in[:0], int(size))[:size]
 	for block := range slices.Chunk(c.in, held.Block) {
 		if _, err := io.ReadFull(c.body, block); err != nil {
@@ -79,18 +84,20 @@ func (c *call) next() ([]byte, error) {
 	return c.in, nil
 }
 
-// forget frees the last request if it is large. A call does that before it waits for its client, because nothing else
-// takes the memory of a complete request back.
+// forget frees the current request and its memory reservation, if the request is large.
+//
+// Call it before waiting for the client. The server cannot reclaim the memory of a fully received request, so an idle
+// client could otherwise hold it forever.
 func (c *call) forget() {
 	if c.received.End(); c.received != nil {
 		c.in, c.received = nil, nil
 	}
 }
 
-// past is a deadline that has passed.
+// past is a deadline that has already expired. Setting it interrupts a blocked read or write.
 var past = time.Unix(1, 0)
 
-// readFailure returns the status for a request that could not be read.
+// readFailure converts an error from reading a request into the error that ends the call.
 func readFailure(err error) error {
 	switch {
 	case errors.Is(err, rpc.ErrCompressed):
@@ -109,11 +116,11 @@ func (c *call) receive(m proto.Message) error {
 	if err != nil {
 		return err
 	}
-	defer c.forget() // m has copies
+	defer c.forget() // safe, because Unmarshal copies the bytes
 	return undecodable(proto.UnmarshalOptions{DiscardUnknown: true}.Unmarshal(b, m))
 }
 
-// receiveOne is receive for a request that must be there.
+// receiveOne decodes a required request into m. It fails if the client has sent no request.
 func (c *call) receiveOne(m proto.Message) error {
 	err := c.receive(m)
 	if c.in = nil; errors.Is(err, io.EOF) {
@@ -122,7 +129,7 @@ func (c *call) receiveOne(m proto.Message) error {
 	return err
 }
 
-// undecodable returns the status for a request that could not be decoded, nil if err is nil.
+// undecodable converts a decoding error to a gRPC status. It returns nil if err is nil.
 func undecodable(err error) error {
 	if err == nil {
 		return nil
@@ -130,8 +137,10 @@ func undecodable(err error) error {
 	return rpc.NewStatus(rpc.Internal, fmt.Sprintf("The request could not be decoded: %v", err))
 }
 
-// receiveBeside runs a function that receives the requests in a second goroutine. The channel gets its error. When the
-// method returns, the function gets an error from next and an ended context, and the call waits for it.
+// receiveBeside runs receive in a new goroutine, so that the handler can send replies while requests arrive. The
+// returned channel delivers the result of receive.
+//
+// When the handler returns, the server cancels the context, interrupts any blocked read and waits for the goroutine.
 func (c *call) receiveBeside(receive func() error) <-chan error {
 	ended := make(chan error, 1)
 	c.receiving.Go(func() {
@@ -141,7 +150,7 @@ func (c *call) receiveBeside(receive func() error) <-chan error {
 	return ended
 }
 
-// unary returns the function of a method with one request and one reply.
+// unary turns a function that takes one request and returns one reply into a gRPC handler.
 func unary[Request any, P interface {
 	*Request
 	proto.Message
@@ -152,6 +161,7 @@ func unary[Request any, P interface {
 		if err := c.receiveOne(request); err != nil {
 			return err
 		}
+
 		reply, err := serve(c, request)
 		if err != nil {
 			return err
@@ -160,22 +170,25 @@ func unary[Request any, P interface {
 	}
 }
 
-// queue adds a reply to those that the next flush sends. The end of the call sends them too.
+// queue buffers a reply until the next flush or the end of the call. If the buffer is full, it flushes first.
 func (c *call) queue(m proto.Message) (err error) {
 	for size := proto.Size(m); !c.room(size); {
 		if err := c.flush(); err != nil {
 			return err
 		}
 	}
+
 	if c.out, err = rpc.AppendMessage(c.out, m); err != nil {
 		return rpc.NewStatus(rpc.Internal, fmt.Sprintf("The reply could not be encoded: %v", err))
 	}
 	return nil
 }
 
-// room reports whether a reply of about this size may be appended to c.out now. If not, the caller calls flush and asks
-// again. So a call holds at most held.Block bytes for a client that does not read, or one large reply that counts in
-// c.Memory. room never waits, so the store may call it.
+// room reports whether a reply of about size bytes fits in the send buffer. If not, the caller must flush and ask
+// again. It never blocks, so it is safe to call while iterating over the store.
+//
+// This limits the memory that a slow client can tie up to held.Block bytes, or to one large reply for which memory has
+// been reserved.
 func (c *call) room(size int) bool {
 	if len(c.out)+size <= held.Block || len(c.out) == 0 && size <= c.reserved {
 		return true
@@ -184,8 +197,8 @@ func (c *call) room(size int) bool {
 	return false
 }
 
-// flush sends the replies in c.out, and waits until the client has room for them. If room has refused a large reply,
-// flush then waits for its memory.
+// flush sends the buffered replies, and blocks while the client is too slow to accept them. Afterwards the buffer can
+// take the reply that last failed to fit.
 func (c *call) flush() error {
 	if err := c.write(); err != nil {
 		return err
@@ -193,10 +206,13 @@ func (c *call) flush() error {
 	if c.replied && c.control.Flush() != nil {
 		return context.Canceled
 	}
+
+	// If the next reply is large, wait until the server has memory for it.
 	size := c.wanted
 	if c.wanted = 0; size <= held.Block {
 		return c.ctx.Err()
 	}
+
 	var ok bool
 	if c.sending, ok = c.Memory.BeginWithin(c.ctx.Done(), int64(size), func() { _ = c.control.SetWriteDeadline(past) }); !ok {
 		return errNoMemory
@@ -205,7 +221,7 @@ func (c *call) flush() error {
 	return c.ctx.Err()
 }
 
-// write passes c.out to the connection.
+// write writes the buffered replies to the HTTP response, without flushing it, and empties the buffer.
 func (c *call) write() error {
 	for block := range slices.Chunk(c.out, held.Block) {
 		c.replied = true
@@ -216,6 +232,7 @@ func (c *call) write() error {
 			c.sending.Advance()
 		}
 	}
+
 	c.out = c.out[:0]
 	if c.sending.End(); c.sending != nil {
 		c.out, c.sending, c.reserved = nil, nil, 0
@@ -223,7 +240,8 @@ func (c *call) write() error {
 	return nil
 }
 
-// wait sends the replies in c.out, and then waits for a signal. It returns an error if the call has to end.
+// wait sends the buffered replies and then blocks until signal fires. It returns an error if the call is canceled, its
+// deadline expires or the server shuts down.
 func (c *call) wait(signal <-chan struct{}) error {
 	if err := c.flush(); err != nil {
 		return err
@@ -231,6 +249,7 @@ func (c *call) wait(signal <-chan struct{}) error {
 	if cap(c.out) > maxIdleBuffer {
 		c.out = nil
 	}
+
 	select {
 	case <-signal:
 		return nil
@@ -241,37 +260,42 @@ func (c *call) wait(signal <-chan struct{}) error {
 	}
 }
 
-// maxIdleBuffer bounds the buffer that a call keeps while it waits.
+// maxIdleBuffer is the largest send buffer that an idle call keeps for reuse. A larger buffer is freed.
 const maxIdleBuffer = 4 << 10
 
-// Limits of skipRequests.
+// These limits bound the work of discarding the remaining requests of a rejected append.
 const (
 	maxSkipped  = 16 << 20
 	skipTimeout = time.Second
 )
 
-// skipRequests reads and discards the remaining requests of an append that was refused. A client that still sends when
-// the status arrives may report a canceled call instead of the refusal, as that for .NET does. A call that has run out
-// of time or memory ends at once.
+// skipRequests reads and discards the remaining requests of a rejected append. Otherwise, a client that is still
+// sending may report a canceled call instead of the real error, as the .NET client does.
+//
+// It does nothing if the call has run out of time or memory, so that such a call ends at once.
 func (c *call) skipRequests(refusal error) {
 	var status *rpc.Status
 	if c.method == nil || !c.method.manyRequests || !errors.As(refusal, &status) ||
 		status.Code == rpc.DeadlineExceeded || status.Code == rpc.ResourceExhausted {
 		return
 	}
+
 	c.forget()
 	if c.control.SetReadDeadline(time.Now().Add(skipTimeout)) == nil {
 		_, _ = io.CopyN(io.Discard, c.body, maxSkipped) // the status is sent in any case
 	}
 }
 
-// end sends the remaining replies and the status.
+// end completes the call by sending any buffered replies, followed by the gRPC status for err.
 func (c *call) end(err error) {
-	_ = c.write() // if it fails, the client is gone
+	_ = c.write() // a failure means that the client has disconnected
+
+	// A real server copies names into trailers without escaping them. If a name has a character that HTTP forbids
+	// there, the call ends without a gRPC status, so we imitate that.
 	status := c.statusOf(err)
 	switch fails := c.Node.Dialect.Generation >= core.Generation20 && slices.ContainsFunc(status.Trailers, invalidInHeader); {
 	case fails && c.replied:
-		_ = c.control.Flush()       // a reset would discard the replies
+		_ = c.control.Flush()       // flush first, or the reset would discard the replies
 		panic(http.ErrAbortHandler) // resets the call with INTERNAL_ERROR
 	case fails:
 		c.w.Header().Del("Content-Type")
@@ -283,15 +307,15 @@ func (c *call) end(err error) {
 	}
 }
 
-// invalidInHeader reports whether the web server of a real server refuses a string as the value of a header or a trailer.
-// Real servers put names there without escaping them, and the call then ends without a status.
+// invalidInHeader reports whether text has a character that a real server rejects in an HTTP header or trailer.
 func invalidInHeader(text string) bool {
 	return strings.ContainsFunc(text, func(r rune) bool { return r != '\t' && (r < ' ' || r > '~') })
 }
 
-// release waits for the goroutine of receiveBeside, and frees the memory of the call.
+// release cleans up after a call. It stops the goroutine that receives requests, if any, and returns all reserved
+// memory.
 func (c *call) release() {
-	_ = c.control.SetReadDeadline(past) // it fails only if the call has ended
+	_ = c.control.SetReadDeadline(past) // interrupts a blocked read; fails only if the call is already over
 	c.receiving.Wait()
 	c.received.End()
 	c.sending.End()

@@ -19,39 +19,40 @@ import (
 	"github.com/goeventstore/eventstore/server/internal/quorum"
 )
 
-// Limits of an append.
+// These limits apply to each append to a single stream.
 const (
-	maxDraftData   = 1 << 20  // the default of MaxAppendSize in 23.10; that of 26.1 is above the next limit
-	maxDraftSize   = 64 << 20 // see draft.size
-	draftEventSize = 128      // about the memory of an event without its type, data and metadata
-	maxDraftStream = 32 << 10 // the name of its stream
+	maxDraftData   = 1 << 20  // EventStoreDB 23.10's default MaxAppendSize; 26.1's default exceeds our memory limit
+	maxDraftSize   = 64 << 20 // the most memory that one append may use
+	draftEventSize = 128      // the estimated memory of an event, excluding its type, data and metadata
+	maxDraftStream = 32 << 10 // the maximum length of the stream name in bytes
 )
 
-// draft is an append or a delete, from its first request to its outcome.
+// draft is an append or a delete in progress. It collects the client's requests, and later holds the result.
 type draft struct {
-	request  *core.Request // nil once the writer has it, or after discard
+	request  *core.Request // nil once the write has been submitted or discarded
 	stream   string
 	expect   rpc.Expectation
-	expected int64 // as the writer takes it
+	expected int64 // the expected version: an event number, or a constant such as core.ExpectAny
 
-	data     int           // what counts toward MaxAppendSize
-	tooLarge proto.Message // for a batch: the detail of the status with which add has refused it for its size
-	size     int           // about the memory that it needs
+	data     int           // the bytes counted toward the MaxAppendSize setting so far
+	tooLarge proto.Message // the error detail for a BatchAppend reply, set when a size limit is exceeded
+	size     int           // the estimated memory use in bytes
 	transfer *held.Transfer
-	counted  int // the size of transfer
+	counted  int // the number of bytes reserved in the server's memory budget
 
 	outcome core.Outcome
 }
 
-// begin checks the options and the permission of the user.
+// begin validates the options of a write and the user's permission, and then creates the request to be submitted.
 func (d *draft) begin(c *call, o *rpc.WriteOptions, names *messages.Names, right access.Right) *rpc.Status {
 	if len(o.Stream) > maxDraftStream {
 		return invalidRequest("The stream name has %d bytes. The limit is %d.", len(o.Stream), maxDraftStream)
 	}
+
 	d.stream, d.expect, d.size = dotnet.DecodeUTF8(names.String(o.Stream)), o.Expect, len(o.Stream)
 	switch o.Expect {
 	case rpc.ExpectNumber:
-		d.expected = o.Number // the largest number is -1, and stands for no stream
+		d.expected = o.Number // the largest uint64 arrives as -1, which means "no stream"
 	case rpc.ExpectNoStream:
 		d.expected = core.ExpectNoStream
 	case rpc.ExpectAny:
@@ -61,6 +62,7 @@ func (d *draft) begin(c *call, o *rpc.WriteOptions, names *messages.Names, right
 	default:
 		return rpc.NewStatus(rpc.InvalidArgument, "The request has no expected version.")
 	}
+
 	switch {
 	case d.stream == "":
 		return c.refuseNoName(o.HasStream)
@@ -71,16 +73,18 @@ func (d *draft) begin(c *call, o *rpc.WriteOptions, names *messages.Names, right
 	case !c.Node.GRPCRules.ValidWrite(&messages.Append{Stream: d.stream}):
 		return invalidRequest("The stream name %q is not allowed.", d.stream)
 	}
+
 	r := c.Node.NewRequest()
 	r.Command, r.GRPC, r.Write.Stream, r.Write.Expected = messages.WriteEvents, true, d.stream, d.expected
 	d.request = r
 	return nil
 }
 
-// add checks an event and copies it.
+// add validates an event and adds a copy of it to the append.
 func (d *draft) add(c *call, e *rpc.ProposedEvent) *rpc.Status {
 	size := len(e.Data) + len(e.Metadata)
 	d.size += size + len(e.Type) + draftEventSize
+
 	switch {
 	case !e.HasType:
 		return errNoEventType
@@ -90,11 +94,13 @@ func (d *draft) add(c *call, e *rpc.ProposedEvent) *rpc.Status {
 	if status := d.checkSize(c, &e.NewEvent); status != nil {
 		return status
 	}
+
 	if d.size > held.Block {
 		if status := d.count(c); status != nil {
 			return status
 		}
 	}
+
 	r := d.request
 	events := append(r.Write.Events, e.NewEvent) //nolint:gocritic // it is assigned in the next line
 	r.Write.Events = events
@@ -102,7 +108,10 @@ func (d *draft) add(c *call, e *rpc.ProposedEvent) *rpc.Status {
 	if !c.Node.GRPCRules.ValidEvents(added) {
 		return invalidRequest("Event %d of the append is not valid. It needs an id and a type, and must be smaller than 16 MiB.", len(events))
 	}
-	if size > cap(r.Body)-len(r.Body) { // all events move, so that the old memory is freed
+
+	// Copy the payload, because the next request overwrites it. If the buffer has to grow, copy the earlier events too,
+	// so that the old buffer can be freed.
+	if size > cap(r.Body)-len(r.Body) {
 		r.Body, added = slices.Grow(r.Body, size)[:0], events
 	}
 	for i := range added {
@@ -112,8 +121,9 @@ func (d *draft) add(c *call, e *rpc.ProposedEvent) *rpc.Status {
 	return nil
 }
 
-// checkSize counts an event toward the limits of an append. 23.10 counts only its data.
+// checkSize adds an event's size to the running total, and fails if the event or the append is too large.
 func (d *draft) checkSize(c *call, e *messages.NewEvent) *rpc.Status {
+	// EventStoreDB 23.10 counts only an event's data. From 24.10.4 on, its type and metadata count as well.
 	rules := c.Node.Dialect
 	size, limit := len(e.Data), cmp.Or(rules.MaxAppendSize, maxDraftData)
 	if rules.CountsWholeEvents {
@@ -122,6 +132,7 @@ func (d *draft) checkSize(c *call, e *messages.NewEvent) *rpc.Status {
 	if c.kurrent() {
 		size, limit = core.EventSize(e), cmp.Or(rules.MaxAppendSize, math.MaxInt)
 	}
+
 	switch d.data += size; {
 	case rules.MaxAppendEventSize > 0 && size > rules.MaxAppendEventSize:
 		return d.eventTooLarge(e.ID.String(), size, rules.MaxAppendEventSize)
@@ -133,24 +144,25 @@ func (d *draft) checkSize(c *call, e *messages.NewEvent) *rpc.Status {
 	return nil
 }
 
-// keep returns a copy of b in the body of the request.
+// keep copies b into the request's own buffer and returns the copy.
 func (d *draft) keep(b []byte) []byte {
 	r := d.request
 	r.Body = append(r.Body, b...)
 	return r.Body[len(r.Body)-len(b):]
 }
 
-// count makes the draft count in c.Memory, and waits for room there. If its client is idle while others need the memory,
-// the call ends.
+// count reserves the append's memory in the server-wide budget, and waits if the budget is exhausted. From then on, the
+// call is aborted if its client stalls while other requests need the memory.
 func (d *draft) count(c *call) *rpc.Status {
 	if d.transfer != nil {
 		if d.transfer.Advance(); d.size <= d.counted {
 			return nil
 		}
 	}
+
 	d.counted = max(d.size+d.size/4, held.Block)
 	larger, ok := c.Memory.BeginWithin(c.ctx.Done(), int64(d.counted), func() {
-		_, _ = c.control.SetReadDeadline(past), c.control.SetWriteDeadline(past) // the call may wait for either
+		_, _ = c.control.SetReadDeadline(past), c.control.SetWriteDeadline(past) // the call may be blocked on either
 	})
 	d.transfer.End()
 	if d.transfer = larger; !ok {
@@ -159,7 +171,7 @@ func (d *draft) count(c *call) *rpc.Status {
 	return nil
 }
 
-// discard frees a draft that the writer has not got.
+// discard frees the resources of an abandoned write. It does nothing if the write has been submitted.
 func (d *draft) discard(c *call) {
 	if d.request != nil {
 		c.Node.Release(d.request)
@@ -168,7 +180,7 @@ func (d *draft) discard(c *call) {
 	}
 }
 
-// submit passes the draft to the writer. The requester has to call answered.
+// submit hands the write to the node to be stored. When the result arrives, requester must pass it to d.answered.
 func (d *draft) submit(c *call, requester core.Requester) {
 	if d.transfer != nil {
 		d.transfer.Received()
@@ -178,7 +190,7 @@ func (d *draft) submit(c *call, requester core.Requester) {
 	c.Node.Submit(r)
 }
 
-// answered takes the outcome. The writer calls it.
+// answered records the result of the write and releases its reserved memory. It runs on the node's writer goroutine.
 func (d *draft) answered(outcome *core.Outcome) {
 	d.outcome = *outcome
 	d.transfer.End()
@@ -190,8 +202,8 @@ func (d *draft) written() rpc.Written {
 	return rpc.Written{Last: a.Last, Commit: a.Commit, Prepare: a.Prepare}
 }
 
-// takesWrites returns nil if this node takes the writes of a call. A follower forwards them, unless the client requires
-// the leader.
+// takesWrites returns an error if the client must send its writes to another node. A follower accepts writes and
+// forwards them, unless the client requires the leader. A read-only replica never accepts them.
 func (c *call) takesWrites(requiresLeader bool) error {
 	if state, _ := c.Host.Role(); requiresLeader || state == quorum.ReadOnlyReplica {
 		return c.leaderOnly()
@@ -199,7 +211,7 @@ func (c *call) takesWrites(requiresLeader bool) error {
 	return nil
 }
 
-// Refusals of an append.
+// These errors reject an append in which an event lacks a required property.
 var (
 	errNoEventType   = missingProperty("type")
 	errNoContentType = missingProperty("content-type")

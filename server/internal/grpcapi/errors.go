@@ -9,10 +9,10 @@ import (
 	"github.com/goeventstore/eventstore/server/internal/quorum"
 )
 
-// exception is the trailer by which official clients tell errors apart.
+// exception is the name of the gRPC trailer that official clients read to identify the kind of error.
 const exception = "exception"
 
-// Errors of several services.
+// These errors are shared by several gRPC services.
 var (
 	errUnauthenticated = rpc.NewStatus(rpc.Unauthenticated, "Unauthenticated")
 	errOtherLogin      = rpc.NewStatus(rpc.Unknown, "Internal server error")
@@ -23,18 +23,19 @@ var (
 	errNoMemory        = rpc.NewStatus(rpc.ResourceExhausted, "Too many large requests and replies are in progress. Try again later.")
 )
 
-// invalidRequest returns the status for a request on which a real server fails with an exception. That has the code
-// Unknown.
+// invalidRequest returns the status for a bad request that makes a real server throw an exception. Such a server
+// answers with the code Unknown, so we do too.
 func invalidRequest(format string, args ...any) *rpc.Status {
 	return rpc.NewStatus(rpc.Unknown, fmt.Sprintf(format, args...))
 }
 
-// requiresLeader reports whether the client wants only the leader to serve the call.
+// requiresLeader reports whether the client has asked that only the cluster's leader serve this call.
 func (c *call) requiresLeader() bool {
 	return strings.EqualFold(c.request.Header.Get("Requires-Leader"), "true")
 }
 
-// leaderOnly returns nil on the leader. On other nodes it returns the error that names the leader.
+// leaderOnly returns nil if this node is the leader. Otherwise it returns an error that redirects the client to the
+// leader, or "not ready" if no leader is known.
 func (c *call) leaderOnly() error {
 	state, leader := c.Host.Role()
 	switch {

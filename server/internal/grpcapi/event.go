@@ -7,25 +7,27 @@ import (
 	"github.com/goeventstore/eventstore/server/internal/store"
 )
 
-// eventWriter adds events to the replies of a call.
+// eventWriter encodes stored events as gRPC replies and adds them to a call's send buffer.
 type eventWriter struct {
 	call    *call
-	textIDs bool // the client wants ids as text
+	textIDs bool // the client has asked for event IDs as strings
 	names   messages.Names
 }
 
-// noRetries stands for the count of an event that does not come from a group.
+// noRetries is passed as the retry count of an event that does not come from a persistent subscription.
 const noRetries = -1
 
-// eventOverhead is about what a record grows by from the stored form to that of gRPC.
+// eventOverhead estimates how many more bytes a record takes in a gRPC reply than in the store.
 const eventOverhead = 160
 
-// add adds an event unless the call has no room for it, see call.room. at is the position of the link, or else of the event.
+// add encodes an event into the send buffer. If the event does not fit, add returns false, and the caller must flush
+// and retry. at is the log position of the link if there is one, and otherwise of the event.
 func (w *eventWriter) add(e *core.Resolved, at store.Position, retries int32) (added bool, err error) {
 	c := w.call
 	if !c.room(len(e.Event) + len(e.Link) + 2*eventOverhead) {
 		return false, nil
 	}
+
 	out := rpc.Event{HasEvent: e.Event != nil, HasLink: e.Link != nil, Commit: at.Commit, HasRetries: retries != noRetries, Retries: retries}
 	if out.HasLink {
 		out.Link.Commit, out.Link.Prepare = at.Commit, at.Prepare
@@ -38,6 +40,7 @@ func (w *eventWriter) add(e *core.Resolved, at store.Position, retries int32) (a
 	if err != nil {
 		return false, err
 	}
+
 	c.out = rpc.EndMessage(out.AppendTo(rpc.BeginMessage(c.out), w.textIDs), len(c.out))
 	return true, nil
 }

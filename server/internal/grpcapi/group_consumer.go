@@ -17,31 +17,33 @@ import (
 	"github.com/goeventstore/eventstore/server/internal/groupservice"
 )
 
-// Limits of a consumer.
+// These limits bound the memory that one consumer of a persistent subscription can use.
 const (
-	// maxUnread is how many more messages than its window may wait for a consumer. More than the window wait only if
-	// messages time out, or the client acks them without reading them.
+	// maxUnread is how many unsent messages a consumer may have beyond its in-flight limit before it is disconnected.
+	// Such a backlog builds up only if messages time out, or if the client acks messages without reading them.
 	maxUnread = 1000
-	// Longer strings are cut.
+
+	// Nack reasons and consumer names from the client are truncated to these lengths.
 	maxNackReason   = 8 << 10
 	maxConsumerName = 256
 )
 
 var errSlowConsumer = rpc.NewStatus(rpc.ResourceExhausted, "The consumer is not reading its messages. Reconnect to continue.")
 
-// groupConsumer is a call of Read. The group puts its messages into waiting, and the goroutine of the call sends them.
-// They share their memory with the group.
+// groupConsumer is a gRPC client that is connected to a persistent subscription. The group queues messages here, and
+// the call's goroutine sends them. Queued messages share their memory with the group.
 type groupConsumer struct {
 	groupservice.Member
 	name groupName
-	wake chan struct{} // has a signal after each change of the fields below; senders do not block, and nobody closes it
+	wake chan struct{} // signaled when a message is queued or the call must end; never closed, and senders never block
 
 	mu      sync.Mutex
 	waiting []groups.Taken
-	ended   error // the status of the call, which follows the messages that wait
+	ended   error // the error that ends the call once the queued messages have been sent
 }
 
-// consumeGroup serves Read.
+// consumeGroup handles the Read method of persistent subscriptions. It sends the group's messages to the client and
+// receives the client's acks and nacks.
 func (c *call) consumeGroup() error {
 	var first rpcpb.GroupRead
 	if err := c.receive(&first); errors.Is(err, io.EOF) {
@@ -49,18 +51,21 @@ func (c *call) consumeGroup() error {
 	} else if err != nil {
 		return err
 	}
+
 	consumer, err := c.joinGroup(first.GetOptions())
 	if err != nil {
 		return err
 	}
 	defer c.Groups.Unsubscribe(messages.ID(consumer.ID))
+
 	key := groupservice.Key(consumer.name.stream, consumer.name.group)
 	confirmation := &rpcpb.GroupReadReply_Confirmation_{Confirmation: &rpcpb.GroupReadReply_Confirmation{Id: key}}
 	if err := c.queue(&rpcpb.GroupReadReply{Content: confirmation}); err != nil {
 		return err
 	}
+
 	c.receiveBeside(func() error {
-		// A client that only closes its sending side still gets messages.
+		// io.EOF only means that the client has stopped sending. It still receives messages.
 		if err := c.receiveAcks([]byte(key), messages.ID(consumer.ID)); !errors.Is(err, io.EOF) {
 			consumer.end(err)
 		}
@@ -69,7 +74,7 @@ func (c *call) consumeGroup() error {
 	return consumer.send(&eventWriter{call: c, textIDs: first.GetOptions().GetIds().GetText() != nil})
 }
 
-// joinGroup connects a new consumer to the group that a request names.
+// joinGroup validates a client's request to consume a group, and connects the client as a new consumer.
 func (c *call) joinGroup(o *rpcpb.GroupRead_Options) (*groupConsumer, error) {
 	n, err := groupNameOf(o)
 	known := c.user != nil || c.Node.Dialect.Generation < core.Generation20
@@ -86,6 +91,7 @@ func (c *call) joinGroup(o *rpcpb.GroupRead_Options) (*groupConsumer, error) {
 	if err := c.runsGroups(); err != nil {
 		return nil, err
 	}
+
 	consumer := &groupConsumer{name: n, wake: make(chan struct{}, 1)}
 	consumer.Member = groupservice.Member{Session: consumer, Consumer: groups.Consumer{
 		ID: groups.ID(uuid.New()), Name: cutText(c.request.Header.Get("Connection-Name"), maxConsumerName), GRPC: true,
@@ -94,6 +100,7 @@ func (c *call) joinGroup(o *rpcpb.GroupRead_Options) (*groupConsumer, error) {
 	if c.user != nil {
 		consumer.User = c.user.Login
 	}
+
 	result, err := c.Groups.Connect(n.stream, n.group, &consumer.Member, func(string, bool) error { return nil })
 	switch result {
 	case groupservice.NoGroup:
@@ -107,13 +114,13 @@ func (c *call) joinGroup(o *rpcpb.GroupRead_Options) (*groupConsumer, error) {
 	}
 }
 
-// cutText returns valid UTF-8 of at most limit bytes.
+// cutText truncates text to at most limit bytes and removes any invalid UTF-8.
 func cutText(text string, limit int) string {
 	return strings.ToValidUTF8(text[:min(len(text), limit)], "")
 }
 
-// receiveAcks passes acks and nacks to the group until a request cannot be read. It ignores other requests, and a nack
-// with an action that does not exist.
+// receiveAcks forwards the client's acks and nacks to the group until reading a request fails. It ignores any other
+// request, and any nack with an unknown action.
 func (c *call) receiveAcks(key []byte, of messages.ID) error {
 	parse := func(all []*rpcpb.UUID) []uuid.UUID {
 		ids := make([]uuid.UUID, len(all))
@@ -122,11 +129,13 @@ func (c *call) receiveAcks(key []byte, of messages.ID) error {
 		}
 		return ids
 	}
+
 	for {
 		var m rpcpb.GroupRead
 		if err := c.receive(&m); err != nil {
 			return err
 		}
+
 		nack := m.GetNack()
 		switch action := groups.Action(nack.GetAction()); {
 		case m.GetAck() != nil:
@@ -141,11 +150,12 @@ func (c *call) receiveAcks(key []byte, of messages.ID) error {
 func (consumer *groupConsumer) Deliver(e *groups.Event, retries int) {
 	consumer.mu.Lock()
 	defer consumer.mu.Unlock()
+
 	switch {
-	case consumer.ended != nil: // the group retries the message when the consumer has left
+	case consumer.ended != nil: // drop the message; the group retries it once this consumer has left
 	case len(consumer.waiting)-maxUnread >= min(consumer.Window, groups.MaxInFlight):
 		consumer.waiting, consumer.ended = nil, errSlowConsumer
-		consumer.UnsubscribeLater() // the goroutine of the call cannot do it, because it waits for the client
+		consumer.UnsubscribeLater() // the call's goroutine cannot unsubscribe, because it is blocked on the client
 	default:
 		consumer.waiting = append(consumer.waiting, groups.Taken{Event: *e, Retries: retries})
 	}
@@ -161,7 +171,7 @@ func (consumer *groupConsumer) Drop() {
 	consumer.end(consumer.name.status(rpc.Canceled, "persistent-subscription-dropped", "Subscription group %s on stream %s was dropped."))
 }
 
-// end sets the status of the call, unless it has one.
+// end makes the call fail with err once the queued messages have been sent. Only the first error is kept.
 func (consumer *groupConsumer) end(err error) {
 	consumer.mu.Lock()
 	defer consumer.mu.Unlock()
@@ -171,19 +181,21 @@ func (consumer *groupConsumer) end(err error) {
 	core.Signal(consumer.wake)
 }
 
-// send sends messages until the call has to end.
+// send writes queued messages to the client until the consumer is stopped or the call fails.
 func (consumer *groupConsumer) send(w *eventWriter) error {
 	for {
 		consumer.mu.Lock()
 		taken, ended := consumer.waiting, consumer.ended
 		consumer.waiting = nil
 		consumer.mu.Unlock()
+
 		for i := range taken {
 			if err := sendGroupMessage(w, &taken[i]); err != nil {
 				return err
 			}
 			taken[i] = groups.Taken{}
 		}
+
 		if ended != nil {
 			return ended
 		}
@@ -193,8 +205,9 @@ func (consumer *groupConsumer) send(w *eventWriter) error {
 	}
 }
 
-// sendGroupMessage adds a message to the replies. As on a real server, the target of a link has the position of the link.
+// sendGroupMessage adds a persistent subscription's message to the send buffer, flushing first if the buffer is full.
 func sendGroupMessage(w *eventWriter, m *groups.Taken) error {
+	// For a resolved link, a real server reports the link's position for the target event as well, so we do too.
 	at := m.Record.Position()
 	e := core.Resolved{TargetAt: at}
 	event, link := m.Resolved()
@@ -204,6 +217,7 @@ func sendGroupMessage(w *eventWriter, m *groups.Taken) error {
 	if link != nil {
 		e.Link = link.Encoded
 	}
+
 	for {
 		if added, err := w.add(&e, at, int32(m.Retries)); added || err != nil {
 			return err

@@ -9,14 +9,13 @@ import (
 	"github.com/goeventstore/eventstore/server/internal/groupservice"
 )
 
-// maySeeGroups returns an error unless the user may see the statistics of groups, and this node has them. As on a real
-// server, a follower does not name the leader.
+// maySeeGroups checks that the user may view the statistics of persistent subscriptions, and that this node has them.
 func (c *call) maySeeGroups() error {
 	switch {
 	case c.user == nil:
 		return errDenied
 	case c.runsGroups() != nil:
-		return errNotReady
+		return errNotReady // a real follower does not redirect to the leader here, so neither do we
 	}
 	return nil
 }
@@ -26,6 +25,7 @@ func (c *call) groupInfo(m *rpcpb.GroupGetInfo) (*rpcpb.GroupGetInfoReply, error
 	if err = cmp.Or(c.maySeeGroups(), err); err != nil {
 		return nil, err
 	}
+
 	stats, ok := c.Groups.Stats(n.stream, n.group)
 	if !ok {
 		return nil, n.failure(groupservice.DoesNotExist, "")
@@ -43,10 +43,12 @@ func (c *call) listGroups(m *rpcpb.GroupList) (*rpcpb.GroupListReply, error) {
 	if err = cmp.Or(c.maySeeGroups(), err); err != nil {
 		return nil, err
 	}
+
 	all := c.Groups.AllStats(n.stream)
 	if !every && (len(all) == 0 || n.stream == "") {
 		return nil, n.failure(groupservice.DoesNotExist, "")
 	}
+
 	reply := new(rpcpb.GroupListReply)
 	for i := range all {
 		reply.Groups = append(reply.Groups, c.describeGroup(&all[i]))
@@ -54,7 +56,7 @@ func (c *call) listGroups(m *rpcpb.GroupList) (*rpcpb.GroupListReply, error) {
 	return reply, nil
 }
 
-// describeGroup returns the settings and the statistics of a group.
+// describeGroup converts a group's settings and statistics to their gRPC form.
 func (c *call) describeGroup(g *groups.Stats) *rpcpb.GroupInfo {
 	s := &g.Settings
 	info := &rpcpb.GroupInfo{
@@ -68,6 +70,7 @@ func (c *call) describeGroup(g *groups.Stats) *rpcpb.GroupInfo {
 		Buffered: int32(g.Buffered), BufferedLive: int64(g.Aside), Retrying: int32(g.Retrying),
 		InFlight: int32(g.SlotsInUse()), Outstanding: int32(g.InFlight), Parked: c.Groups.ParkedCount(s.Stream, s.Group),
 	}
+
 	for i := range g.Consumers {
 		one := &g.Consumers[i]
 		consumer := &rpcpb.GroupInfo_Consumer{

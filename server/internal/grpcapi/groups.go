@@ -25,6 +25,7 @@ func (s *Server) groupMethods() []method {
 		{name: "List", serve: unary((*call).listGroups)},
 		{name: "RestartSubsystem", serve: unary((*call).restartGroupService)},
 	}
+
 	for i := range methods {
 		methods[i].service = "event_store.client.persistent_subscriptions.PersistentSubscriptions"
 		methods[i].features = []string{"stream", "all"}
@@ -32,17 +33,17 @@ func (s *Server) groupMethods() []method {
 	return methods
 }
 
-// groupName names a group.
+// groupName identifies a persistent subscription by its stream and group.
 type groupName struct{ stream, group string }
 
-// groupOptions is a request about a group.
+// groupOptions is implemented by the requests that refer to a persistent subscription group.
 type groupOptions interface {
 	GetStream() *rpcpb.StreamName
 	GetAll() *rpcpb.Empty
 	GetGroup() string
 }
 
-// groupNameOf returns the group that a request names.
+// groupNameOf extracts the stream and group name from a request.
 func groupNameOf(m groupOptions) (groupName, error) {
 	switch {
 	case m.GetAll() != nil:
@@ -53,7 +54,7 @@ func groupNameOf(m groupOptions) (groupName, error) {
 	return groupName{dotnet.DecodeUTF8(string(m.GetStream().GetName())), m.GetGroup()}, nil
 }
 
-// status returns an error about the group. The two verbs of format stand for the group and its stream.
+// status builds a gRPC error about this group. format must have two %s verbs: first the group, then the stream.
 func (n groupName) status(code rpc.Code, kind, format string) *rpc.Status {
 	s := rpc.NewStatus(code, fmt.Sprintf(format, n.group, n.stream), exception, kind, "stream-name", n.stream)
 	if n.group != "" {
@@ -62,7 +63,7 @@ func (n groupName) status(code rpc.Code, kind, format string) *rpc.Status {
 	return s
 }
 
-// failure returns the error for a result of the group service, nil for a success.
+// failure converts a result of the group service to a gRPC status. It returns nil on success.
 func (n groupName) failure(result groupservice.Result, reason string) error {
 	switch result {
 	case groupservice.Success:
@@ -81,7 +82,7 @@ func (n groupName) failure(result groupservice.Result, reason string) error {
 	}
 }
 
-// mayManageGroups returns an error unless the user may change groups, and this node runs them.
+// mayManageGroups checks that the user may change persistent subscriptions, and that this node is running them.
 func (c *call) mayManageGroups() error {
 	if !c.Groups.MayManage(c.user) {
 		return errDenied
@@ -89,7 +90,7 @@ func (c *call) mayManageGroups() error {
 	return c.runsGroups()
 }
 
-// runsGroups returns an error unless this node is the leader and has loaded the groups.
+// runsGroups checks that this node is the leader and has finished loading the persistent subscriptions.
 func (c *call) runsGroups() error {
 	err := c.leaderOnly()
 	if err == nil && !c.Groups.Running() {
@@ -98,10 +99,11 @@ func (c *call) runsGroups() error {
 	return err
 }
 
-// changeGroup calls change and waits for its result.
+// changeGroup starts an asynchronous change to a group, such as its creation, and waits for the result.
 func (c *call) changeGroup(n groupName, change func(groupservice.Done)) (*rpcpb.Empty, error) {
-	known := make(chan error, 1) // so that the writer does not block
+	known := make(chan error, 1) // buffered, so that the callback never blocks the node's writer
 	change(func(result groupservice.Result, reason string) { known <- n.failure(result, reason) })
+
 	select {
 	case err := <-known:
 		return &rpcpb.Empty{}, err
@@ -116,19 +118,22 @@ func (c *call) createGroup(m *rpcpb.GroupChange) (*rpcpb.Empty, error) {
 	if err := c.mayManageGroups(); err != nil {
 		return nil, err
 	}
+
 	s, err := groupSettingsOf(m.GetOptions())
 	if err != nil {
 		return nil, err
 	}
 	s.Strategy = cmp.Or(m.GetOptions().GetSettings().GetStrategyName(), s.Strategy)
+
 	if filter := m.GetOptions().GetAll().GetFilter(); filter != nil {
-		if s.Log.Filter, err = filterOf(filter); err != nil { // as on a real server, its window has no effect
+		if s.Log.Filter, err = filterOf(filter); err != nil { // a real server ignores the filter's window, so we do too
 			return nil, err
 		}
 		if _, err := groupservice.CompileFilter(s.Log.Filter); err != nil {
 			return nil, invalidRequest("The group was not created: %v.", err)
 		}
 	}
+
 	return c.changeGroup(groupName{s.Stream, s.Group}, func(done groupservice.Done) { c.Groups.Create(c.user, s, done) })
 }
 
@@ -148,6 +153,7 @@ func (c *call) deleteGroup(m *rpcpb.GroupDelete) (*rpcpb.Empty, error) {
 	if err = cmp.Or(c.mayManageGroups(), err); err != nil {
 		return nil, err
 	}
+
 	return c.changeGroup(n, func(done groupservice.Done) {
 		if n.stream == access.AllStreams {
 			c.Groups.DeleteOnLog(c.user, n.group, done)
@@ -171,6 +177,7 @@ func (c *call) replayParked(m *rpcpb.GroupReplay) (*rpcpb.Empty, error) {
 	case o.GetNoLimit() != nil:
 		stopAt = -1
 	}
+
 	return &rpcpb.Empty{}, n.failure(c.Groups.Replay(c.user, n.stream, n.group, stopAt))
 }
 
@@ -183,12 +190,14 @@ func (c *call) restartGroupService(*rpcpb.Empty) (*rpcpb.Empty, error) {
 
 var errNoGroupStart = rpc.NewStatus(rpc.InvalidArgument, "The request has no start position for the group.")
 
-// groupSettingsOf returns the settings that Create and Update have in common.
+// groupSettingsOf converts the options of a Create or Update request to group settings. It leaves out the options that
+// only Create supports.
 func groupSettingsOf(o *rpcpb.GroupChange_Options) (*groups.Settings, error) {
 	m := o.GetSettings()
 	if m == nil {
 		return nil, invalidRequest("The request has no settings.")
 	}
+
 	s := &groups.Settings{
 		GRPC: true, Group: o.GetGroup(), ResolveLinks: m.GetResolveLinks(), Statistics: m.GetStatistics(),
 		MessageTimeout: cmp.Or(m.GetTimeoutMs(), ticksToMilliseconds(m.GetTimeoutTicks())), MaxRetries: m.GetMaxRetries(),
@@ -197,6 +206,7 @@ func groupSettingsOf(o *rpcpb.GroupChange_Options) (*groups.Settings, error) {
 		CheckpointMin:   m.GetCheckpointMin(), CheckpointMax: m.GetCheckpointMax(),
 		MaxConsumers: m.GetMaxConsumers(), Strategy: m.GetStrategy().String(),
 	}
+
 	if all := o.GetAll(); all != nil {
 		if all.GetFrom() == nil {
 			return nil, errNoGroupStart
@@ -208,6 +218,7 @@ func groupSettingsOf(o *rpcpb.GroupChange_Options) (*groups.Settings, error) {
 		}
 		return s, nil
 	}
+
 	name, from := o.GetOldStream(), m.GetOldNumber()
 	if on := o.GetStream(); on != nil {
 		if on.GetFrom() == nil {
@@ -217,9 +228,10 @@ func groupSettingsOf(o *rpcpb.GroupChange_Options) (*groups.Settings, error) {
 			from = math.MaxUint64
 		}
 	}
+
 	s.Stream, s.StartFrom = dotnet.DecodeUTF8(string(name.GetName())), int64(from)
 	switch {
-	case s.StartFrom < -1: // a real server fails on the number before it looks at the settings
+	case s.StartFrom < -1: // a real server throws here before it validates the settings, so we do too
 		return nil, invalidRequest("Exception was thrown by handler.")
 	case s.Stream == access.AllStreams:
 		return nil, invalidRequest("$all is not a stream. Use the client's method for groups on $all.")
@@ -227,7 +239,7 @@ func groupSettingsOf(o *rpcpb.GroupChange_Options) (*groups.Settings, error) {
 	return s, nil
 }
 
-// ticksToMilliseconds converts units of 100 ns. A time that does not fit becomes the nearest one that does.
+// ticksToMilliseconds converts .NET ticks (units of 100 ns) to milliseconds, clamped to the range of an int32.
 func ticksToMilliseconds(ticks int64) int32 {
 	return int32(min(max(ticks/10_000, math.MinInt32), math.MaxInt32))
 }

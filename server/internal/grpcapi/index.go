@@ -12,7 +12,7 @@ import (
 	"github.com/goeventstore/eventstore/server/internal/store"
 )
 
-// indexPage is how many entries of an index a real server reads at a time.
+// indexPage is the number of index entries that we read at a time. It matches KurrentDB's page size.
 const indexPage = 2000
 
 var (
@@ -30,14 +30,16 @@ func (s *Server) HoldIndexes() (release func()) {
 	}
 }
 
-// namesIndex reports whether the filter of the request has an index among its stream prefixes.
+// namesIndex reports whether the request asks for a secondary index. A client does so by passing the index name as a
+// stream prefix in its filter.
 func (r *reading) namesIndex() bool {
 	streams := r.options.GetFilter().GetStreams()
 	isIndex := func(prefix string) bool { return strings.HasPrefix(prefix, indexes.Prefix) }
 	return r.kurrent() && streams.GetRegexp() == "" && slices.ContainsFunc(streams.GetPrefixes(), isIndex)
 }
 
-// serveIndex serves a request that names an index. The window of its filter has no meaning, and any node answers.
+// serveIndex serves a read of, or a subscription to, a secondary index. Any node may answer, not just the leader. The
+// filter's window is ignored.
 func (r *reading) serveIndex() error {
 	prefixes, from := r.options.GetFilter().GetStreams().GetPrefixes(), r.startPosition()
 	name := prefixes[0]
@@ -58,7 +60,8 @@ func (r *reading) serveIndex() error {
 	return errIndexPosition
 }
 
-// readIndex reads an index from a prepare position. Unlike a read of the log, it includes the start in both directions.
+// readIndex sends the events of a secondary index, starting at the prepare position from. An event at exactly that
+// position is included, even when reading backward.
 func (r *reading) readIndex(name string, from int64) error {
 	left, backward := r.options.GetCount(), r.options.GetBackward()
 	limit := int(min(left, indexPage))
@@ -69,15 +72,18 @@ func (r *reading) readIndex(name string, from int64) error {
 		left--
 		return true
 	}
+
 	for more := left > 0; more; {
 		page, err := r.indexes.Page(r.ctx, name, from, backward, limit)
 		if err != nil || len(page) == 0 {
 			return err
 		}
+
 		more, from = len(page) >= limit, page[len(page)-1].Prepare+1
 		if backward {
 			from -= 2
 		}
+
 		for len(page) > 0 {
 			page, err = r.indexes.Walk(page, backward, take)
 			if err = cmp.Or(err, r.failed); err != nil || left == 0 || len(page) == 0 && !more {
@@ -91,27 +97,30 @@ func (r *reading) readIndex(name string, from int64) error {
 	return nil
 }
 
-// indexCursor is a subscription to an index. It sends no checkpoints.
+// indexCursor tracks a subscription to a secondary index. Such a subscription gets no checkpoints.
 type indexCursor struct {
 	*reading
 	name      string
-	confirmed int64            // the commit position of the last event in any index when it began, -1 if there was none
-	mark      store.Position   // where it began, or the last event that it has sent or passed; endOfAll if there is none
-	page      []store.Position // the events to send next
-	next      int64            // the prepare position at which the next page of old events begins
-	more      bool             // there may be such a page
+	confirmed int64            // the last commit position in any index when the subscription started, or -1
+	mark      store.Position   // the start position, or the last event sent or skipped; endOfAll if there is none
+	page      []store.Position // the positions of the events to send next
+	next      int64            // the prepare position at which the next catch-up page starts
+	more      bool             // the index may have another page of events
 }
 
-// begin takes the end of the indexes for the end in the request. That may be far before the end of the log.
+// begin moves the cursor to the requested start position. A subscription "from the end" starts after the last indexed
+// event, which may be far behind the end of the log.
 func (s *indexCursor) begin() (err error) {
 	s.confirmed, err = s.indexes.Last(s.ctx)
 	end := store.Position{Commit: s.confirmed, Prepare: s.confirmed}
+
 	switch s.mark = s.startPosition(); {
 	case s.options.GetAll().GetStart() != nil:
 		s.mark = endOfAll
 	case s.mark == endOfAll:
 		s.mark = end
 	}
+
 	s.next, s.more = s.mark.Prepare+1, s.mark.Before(end)
 	return err
 }
@@ -122,6 +131,7 @@ func (s *indexCursor) step() (err error) {
 			return err
 		}
 	}
+
 	s.page, err = s.indexes.Walk(s.page, false, s.visit)
 	if err = cmp.Or(err, s.failed); err != nil || s.stopped {
 		return err
@@ -129,16 +139,17 @@ func (s *indexCursor) step() (err error) {
 	if s.stopped = s.more; s.stopped || s.live {
 		return nil
 	}
+
 	notice := &rpcpb.ReadReply_CaughtUp{}
 	if s.mark != endOfAll {
 		notice.Position = &rpcpb.Position{Commit: uint64(s.mark.Commit), Prepare: uint64(s.mark.Prepare)}
 	}
-	s.stopped = true // the first page of new events does not wait for a signal
+	s.stopped = true // look for live events at once, without waiting for a commit
 	return s.catchUp(notice)
 }
 
-// nextPage finds the next events. As on a real server, old ones are found by their prepare positions, and new ones in
-// the order of the log.
+// nextPage looks up the positions of the next events to send. Like KurrentDB, it finds events by prepare position while
+// catching up, and in log order once the subscription is live.
 func (s *indexCursor) nextPage() (err error) {
 	switch {
 	case s.live:
@@ -158,12 +169,14 @@ func (s *indexCursor) nextPage() (err error) {
 	return err
 }
 
-// visit sends an event. An old one is left out if a transaction that was committed after it has come first.
+// visit sends one event of the index to the client. It returns false if the scan must stop at this event.
 func (s *indexCursor) visit(e *store.Record) bool {
 	switch {
 	case s.live:
 		return s.take(e)
 	case !s.mark.Before(e.Position()):
+		// Catch-up pages are sorted by prepare position, so an event of a transaction that committed later may have
+		// been sent already. Skip this event rather than move backward in the log.
 		return true
 	case !s.take(e):
 		return false

@@ -24,6 +24,7 @@ func (c *call) supportedMethods(*rpcpb.Empty) (*rpcpb.Features, error) {
 	if c.kurrent() {
 		reply.Version = c.Node.Dialect.Version()
 	}
+
 	for i := range c.methods {
 		if m := &c.methods[i]; !m.refuses {
 			reply.Methods = append(reply.Methods, &rpcpb.Features_Method{
@@ -35,7 +36,7 @@ func (c *call) supportedMethods(*rpcpb.Empty) (*rpcpb.Features, error) {
 }
 
 func (c *call) gossip(*rpcpb.Empty) (*rpcpb.Gossip, error) {
-	names := core.Rules{LeaderNames: true} // the states have these names in all dialects
+	names := core.Rules{LeaderNames: true} // gRPC says Leader and Follower in every dialect
 	reply := new(rpcpb.Gossip)
 	for _, m := range c.Host.Members() {
 		reply.Members = append(reply.Members, &rpcpb.Gossip_Member{
@@ -47,22 +48,24 @@ func (c *call) gossip(*rpcpb.Empty) (*rpcpb.Gossip, error) {
 	return reply, nil
 }
 
-// ticksSince1970 returns a time in units of 100 ns.
+// ticksSince1970 converts t to .NET ticks (units of 100 ns) since the Unix epoch.
 func ticksSince1970(t time.Time) int64 { return t.Unix()*1e7 + int64(t.Nanosecond()/100) }
 
-// The shortest and the longest time between two replies with statistics, in milliseconds.
+// The interval at which a client asks for statistics is clamped to this range, in milliseconds.
 const minStatsPeriod, maxStatsPeriod = 100, 24 * 3600 * 1000
 
-// nodeStats sends the statistics of the node until the call ends.
+// nodeStats sends the node's statistics at the requested interval until the call ends.
 func (c *call) nodeStats() error {
 	var request rpcpb.NodeStatsRequest
 	if err := c.receiveOne(&request); err != nil {
 		return err
 	}
+
 	period := time.Duration(min(max(request.GetPeriodMs(), minStatsPeriod), maxStatsPeriod)) * time.Millisecond
-	due := make(chan struct{}, 1) // so that the timer does not block
+	due := make(chan struct{}, 1) // buffered, so that the timer never blocks
 	timer := time.AfterFunc(period, func() { core.Signal(due) })
 	defer timer.Stop()
+
 	for {
 		if err := c.queue(&rpcpb.NodeStats{Values: c.Host.Statistics()}); err != nil {
 			return err
@@ -74,7 +77,8 @@ func (c *call) nodeStats() error {
 	}
 }
 
-// onlyFor returns the function of a method that needs a permission. Without the permission, the request is not read.
+// onlyFor wraps a handler in a permission check. If right returns false for the user, the call is denied before its
+// request is read.
 func onlyFor(right func(*access.User) bool, serve func(*call) error) func(*call) error {
 	return func(c *call) error {
 		if !right(c.user) {
@@ -84,5 +88,5 @@ func onlyFor(right func(*access.User) bool, serve func(*call) error) func(*call)
 	}
 }
 
-// anyLogin is the permission of everybody who has signed in.
+// anyLogin is a permission check that admits every authenticated user.
 func anyLogin(u *access.User) bool { return u != nil }

@@ -13,12 +13,13 @@ func (s *Server) operationMethods() []method {
 	plain := func(do func(*call) error) func(*call) error {
 		return unary(func(c *call, _ *rpcpb.Empty) (*rpcpb.Empty, error) { return &rpcpb.Empty{}, do(c) })
 	}
+
 	alone := !s.Host.InCluster()
 	return []method{
 		of("StartScavenge", alone, unary((*call).startScavenge)),
 		of("StopScavenge", false, unary((*call).stopScavenge)),
 		of("Shutdown", true, plain(func(c *call) error {
-			c.Host.ShutDown()() // the server closes a moment later, so the reply still leaves
+			c.Host.ShutDown()() // the server closes after a short delay, so the reply is still sent
 			return nil
 		})),
 		of("MergeIndexes", true, plain(func(*call) error { return nil })), // the store has no index files to merge
@@ -31,7 +32,7 @@ func (s *Server) operationMethods() []method {
 			return &rpcpb.Empty{}, nil
 		})),
 		of("RestartPersistentSubscriptions", true, plain(func(c *call) error {
-			if err := c.leaderOnly(); err != nil { // only the leader runs groups
+			if err := c.leaderOnly(); err != nil { // only the leader runs persistent subscriptions
 				return err
 			}
 			return c.Groups.Restart()
@@ -39,7 +40,7 @@ func (s *Server) operationMethods() []method {
 	}
 }
 
-// startScavenge ignores the options. A scavenge always examines the whole log.
+// startScavenge starts a scavenge of the whole log. The request must have options, but their values are ignored.
 func (c *call) startScavenge(m *rpcpb.ScavengeRequest) (*rpcpb.ScavengeReply, error) {
 	switch {
 	case m.GetOptions() == nil:
@@ -47,6 +48,7 @@ func (c *call) startScavenge(m *rpcpb.ScavengeRequest) (*rpcpb.ScavengeReply, er
 	case c.Host.InCluster():
 		return nil, rpc.NewStatus(rpc.Unimplemented, "An embedded cluster does not support scavenging.")
 	}
+
 	id, begun, err := c.Node.BeginScavenge(c.user)
 	switch {
 	case err != nil:

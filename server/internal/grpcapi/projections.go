@@ -10,7 +10,7 @@ import (
 	"github.com/goeventstore/eventstore/server/internal/projections"
 )
 
-// What the server does not do with projections.
+// These errors explain which projection features the embedded server lacks.
 var (
 	errNoProjections = rpc.NewStatus(rpc.Unimplemented,
 		"This server runs no projections. Start it with Config.Projections or with --projections system.")
@@ -31,6 +31,7 @@ func (s *Server) projectionMethods() []method {
 		m.refuses = true
 		return m
 	}
+
 	fixed := unary(func(c *call, m *rpcpb.NamedRequest) (*rpcpb.Empty, error) {
 		if err := c.checkProjection(m); err != nil {
 			return nil, err
@@ -42,6 +43,7 @@ func (s *Server) projectionMethods() []method {
 			return &rpcpb.Empty{}, c.switchProjection(m, on)
 		})
 	}
+
 	return []method{
 		unlisted(of("Create", anyLogin, func(*call) error { return errNoScripts })),
 		unlisted(of("Update", anyLogin, fixed)),
@@ -59,12 +61,13 @@ func (s *Server) projectionMethods() []method {
 	}
 }
 
-// findProjection returns a list with the projection that has a name.
+// findProjection looks up a projection by name and returns it as a one-element slice. An unknown name is an error.
 func (c *call) findProjection(name string) ([]projections.State, error) {
 	found := slices.DeleteFunc(c.Projections.States(), func(p projections.State) bool { return p.Name != name })
 	if len(found) > 0 {
 		return found, nil
 	}
+
 	code := rpc.Unknown
 	if c.kurrent() {
 		code = rpc.NotFound
@@ -72,7 +75,7 @@ func (c *call) findProjection(name string) ([]projections.State, error) {
 	return nil, rpc.NewStatus(code, fmt.Sprintf("Projection '%s' not found", name))
 }
 
-// checkProjection returns nil if a request names a projection that exists.
+// checkProjection returns an error unless the request names an existing projection.
 func (c *call) checkProjection(m *rpcpb.NamedRequest) error {
 	if m.GetOptions() == nil {
 		return errOptionsMissing
@@ -88,6 +91,7 @@ func (c *call) switchProjection(m *rpcpb.NamedRequest, on bool) error {
 	if !c.user.IsAdmin() {
 		return errDenied
 	}
+
 	c.Projections.Switch(m.GetOptions().GetName(), on)
 	return nil
 }
@@ -99,13 +103,15 @@ func (c *call) resetProjection(m *rpcpb.NamedRequest) (*rpcpb.Empty, error) {
 	if !c.user.IsAdmin() {
 		return nil, errDenied
 	}
+
 	if err := c.Projections.Reset(m.GetOptions().GetName()); err != nil {
 		return nil, rpc.NewStatus(rpc.Unavailable, err.Error())
 	}
 	return &rpcpb.Empty{}, nil
 }
 
-// projectionValue replies with an empty object, because the results of a system projection are in its streams.
+// projectionValue handles the State and Result methods. It replies with an empty object, because system projections
+// write their results to streams instead.
 func (c *call) projectionValue(m *rpcpb.NamedRequest) (*rpcpb.ProjectionValue, error) {
 	empty := &rpcpb.Value{Kind: &rpcpb.Value_Object_{Object: &rpcpb.Value_Object{}}}
 	return &rpcpb.ProjectionValue{Value: empty}, c.checkProjection(m)
@@ -117,6 +123,7 @@ func (c *call) projectionStats() error {
 	if err != nil {
 		return err
 	}
+
 	var found []projections.State
 	switch which := request.GetOptions().GetWhich().(type) {
 	case nil:
@@ -126,6 +133,7 @@ func (c *call) projectionStats() error {
 	case *rpcpb.ProjectionStatsRequest_Options_All, *rpcpb.ProjectionStatsRequest_Options_Continuous:
 		found = c.Projections.States()
 	}
+
 	for i := 0; i < len(found) && err == nil; i++ {
 		p := &found[i]
 		err = c.queue(&rpcpb.ProjectionStats{Details: &rpcpb.ProjectionStats_Details{

@@ -13,27 +13,30 @@ import (
 	"github.com/goeventstore/eventstore/server/internal/store"
 )
 
-// reading is a call of Read. It works in steps. A step reads from a cursor until the call has no room for the next
-// event, and then the call sends what it has. So a slow client makes the server keep only the cursor.
+// reading holds the state of a Read call, which is either a plain read or a subscription.
+//
+// The call works in steps. Each step reads events until the send buffer is full, and then the buffer is sent. Between
+// steps the call only has to remember its position, so a slow client costs the server little.
 type reading struct {
 	*call
 	options *rpcpb.ReadRequest_Options
-	stream  string // "" for $all
+	stream  string // empty when reading $all
 	events  eventWriter
-	live    bool // it is a subscription that has caught up
+	live    bool // true once a subscription has caught up
 
-	reader  core.Reader // of the current step
-	stopped bool        // the current step has ended before the end of the log or the stream
-	failed  error       // why the current step has ended
+	reader  core.Reader // the snapshot of the log that the current step reads
+	stopped bool        // the current step stopped early, so there may be more events to read
+	failed  error       // the error that stopped the current step, if any
 }
 
-// maxStep bounds the records of one step. Between steps a call notices that it has to end.
+// maxStep is the most records that a read examines in one go. Without this limit, a long scan would not notice that its
+// call was canceled.
 const maxStep = 4096
 
-// realPage is how many events a real server reads at a time.
+// realPage is the number of events that a real server reads at a time. We use it where clients can see the difference.
 const realPage = 32
 
-// readOrSubscribe serves Read.
+// readOrSubscribe handles the Read method, which serves both reads and subscriptions.
 func (c *call) readOrSubscribe() error {
 	var request rpcpb.ReadRequest
 	if err := c.receiveOne(&request); err != nil {
@@ -43,6 +46,7 @@ func (c *call) readOrSubscribe() error {
 	if err := c.checkRead(o); err != nil {
 		return err
 	}
+
 	r := &reading{
 		call: c, options: o, stream: dotnet.DecodeUTF8(string(o.GetStream().GetName().GetName())),
 		events: eventWriter{call: c, textIDs: o.GetIds().GetText() != nil},
@@ -50,15 +54,18 @@ func (c *call) readOrSubscribe() error {
 	if err := r.beginStep(); err != nil {
 		return err
 	}
+
 	if r.namesIndex() {
 		return r.serveIndex()
 	}
+
 	subscribe := o.GetSubscribe() != nil
 	if state, _ := c.Host.Role(); !subscribe && c.requiresLeader() && !c.Node.Dialect.ReadsAsLeader(state) {
 		if err := c.leaderOnly(); err != nil {
 			return err
 		}
 	}
+
 	switch {
 	case subscribe && r.stream == "":
 		return r.subscribe(&logCursor{reading: r})
@@ -70,7 +77,7 @@ func (c *call) readOrSubscribe() error {
 	return r.readStream()
 }
 
-// checkRead returns an error if options are missing or do not go together.
+// checkRead returns an error if a read request lacks a required option, or combines options that are incompatible.
 func (c *call) checkRead(o *rpcpb.ReadRequest_Options) error {
 	stream, subscribe, filtered := o.GetStream() != nil, o.GetSubscribe() != nil, o.GetFilter() != nil
 	name := func(set, first bool, a, b string) string {
@@ -82,6 +89,7 @@ func (c *call) checkRead(o *rpcpb.ReadRequest_Options) error {
 		}
 		return b
 	}
+
 	switch {
 	case o == nil:
 		return errOptionsMissing
@@ -101,7 +109,8 @@ func (c *call) checkRead(o *rpcpb.ReadRequest_Options) error {
 	return nil
 }
 
-// beginStep takes the log as it is now. It returns an error if the user may not read it, or not any more.
+// beginStep takes a fresh snapshot of the log for the next batch of events. It checks the user's read permission each
+// time, because the permission can be revoked during a long call.
 func (r *reading) beginStep() error {
 	r.reader, r.stopped = r.Node.GRPCReader(r.user), false
 	if !r.Node.Access.Allowed(r.user, cmp.Or(r.stream, access.AllStreams), access.Read) {
@@ -110,8 +119,8 @@ func (r *reading) beginStep() error {
 	return nil
 }
 
-// nextStep sends the replies and begins the next step. If the last step has reached the end, it waits for a signal
-// first. signal is nil for a read.
+// nextStep sends the buffered replies and prepares to read more events. If a subscription has run out of events, it
+// first waits for signal to announce a commit. A plain read passes a nil signal.
 func (r *reading) nextStep(signal <-chan struct{}) error {
 	if r.stopped || signal == nil {
 		if err := r.flush(); err != nil {
@@ -125,10 +134,12 @@ func (r *reading) nextStep(signal <-chan struct{}) error {
 	} else if err := r.wait(signal); err != nil {
 		return err
 	}
+
 	return r.beginStep()
 }
 
-// take adds an event to the replies. If it returns false, the step ends, and the next one begins with this event.
+// take adds an event to the send buffer. It returns false if the buffer is full or an error occurred, which it stores
+// in r.failed. After a full buffer, the caller must flush and resume at this event.
 func (r *reading) take(e *store.Record) bool {
 	out, allowed, err := r.reader.Deliverable(e, r.options.GetResolveLinks(), r.live)
 	added := false
@@ -139,11 +150,12 @@ func (r *reading) take(e *store.Record) bool {
 	default:
 		added, err = r.events.add(&out, e.Position(), noRetries)
 	}
+
 	r.stopped, r.failed = !added, err
 	return added
 }
 
-// startNumber returns the event number in the request, -1 for the end.
+// startNumber returns the event number at which the client wants to start, or -1 for the end of the stream.
 func (r *reading) startNumber() int64 {
 	if r.options.GetStream().GetEnd() != nil {
 		return -1
@@ -151,12 +163,15 @@ func (r *reading) startNumber() int64 {
 	return int64(r.options.GetStream().GetNumber())
 }
 
-// readStream reads a stream. Its first page has the size of a real server's, because that decides whether the client is
-// told the first number.
+// readStream serves a read of a single stream.
 func (r *reading) readStream() error {
 	left, numbers := r.options.GetCount(), r.options.GetControl().GetCompatibility() >= 1
+
+	// The first page is as large as on a real server, because its size decides whether the client is sent the stream's
+	// first event number.
 	m := messages.StreamRead{Stream: r.stream, From: r.startNumber(), Count: int32(min(left, realPage)), Backward: r.options.GetBackward()}
-	var last int64 // the number of the last event that the store has passed
+
+	var last int64 // the number of the last event that the store returned
 	found := false
 	take := func(e *store.Record) bool {
 		if last, found = e.Number, true; !r.take(e) {
@@ -165,6 +180,7 @@ func (r *reading) readStream() error {
 		left--
 		return true
 	}
+
 	for {
 		page := r.reader.WalkStreamPage(&m, take)
 		switch {
@@ -173,11 +189,13 @@ func (r *reading) readStream() error {
 		case page.Result != messages.ReadStreamSuccess:
 			return r.refusePage(&page)
 		}
+
 		if numbers && !found && !m.Backward && page.Next != m.From {
 			if err := r.queue(&rpcpb.ReadReply{Content: &rpcpb.ReadReply_FirstNumber{FirstNumber: uint64(page.Next)}}); err != nil {
 				return err
 			}
 		}
+
 		m.From, m.Count = page.Next, int32(min(left, maxStep))
 		switch {
 		case r.stopped:
@@ -194,7 +212,8 @@ func (r *reading) readStream() error {
 	}
 }
 
-// refusePage ends a read of a stream whose page is no success.
+// refusePage tells the client why a stream could not be read. A missing stream is reported in a normal reply, and every
+// other failure as an error.
 func (r *reading) refusePage(page *messages.StreamPage) error {
 	switch page.Result {
 	case messages.ReadStreamNoStream:

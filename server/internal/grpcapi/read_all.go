@@ -11,10 +11,10 @@ import (
 	"github.com/goeventstore/eventstore/server/internal/store"
 )
 
-// endOfAll stands for the end of the log in a request.
+// endOfAll is the special position with which a request asks for the end of the log.
 var endOfAll = store.Position{Commit: -1, Prepare: -1}
 
-// readAll reads the log. A filtered read goes on until it has enough events or the log ends.
+// readAll serves a read of $all. With a filter, it keeps scanning until enough events match or the log ends.
 func (r *reading) readAll() error {
 	filter, _, err := readFilter(r.options.GetFilter())
 	if err != nil {
@@ -24,6 +24,7 @@ func (r *reading) readAll() error {
 	if left == 0 {
 		return rpc.NewStatus(rpc.InvalidArgument, "The count of a read must be at least 1.")
 	}
+
 	cursor, found, err := r.firstOfAll()
 	if !found {
 		return err
@@ -31,6 +32,7 @@ func (r *reading) readAll() error {
 	if r.options.GetBackward() {
 		cursor = cursor.Next()
 	}
+
 	visit := func(e *store.Record) bool {
 		if !r.Node.GRPCRules.HiddenFromAll(e.Stream) && r.picks(filter, e) {
 			if !r.take(e) {
@@ -40,6 +42,7 @@ func (r *reading) readAll() error {
 		}
 		return left > 0 && r.failed == nil
 	}
+
 	for {
 		if err := r.walkLog(&cursor, filter, visit); err != nil || left == 0 || !r.stopped {
 			return err
@@ -50,7 +53,7 @@ func (r *reading) readAll() error {
 	}
 }
 
-// startPosition returns the position in the request.
+// startPosition returns the log position at which the client wants to start.
 func (r *reading) startPosition() store.Position {
 	all := r.options.GetAll()
 	if all.GetEnd() != nil {
@@ -59,12 +62,14 @@ func (r *reading) startPosition() store.Position {
 	return store.Position{Commit: int64(all.GetPosition().GetCommit()), Prepare: int64(all.GetPosition().GetPrepare())}
 }
 
-// firstOfAll checks the position in the request, and returns that of the first event that a read from there has.
+// firstOfAll validates the requested start position, and returns the position of the first event that a read from there
+// would return.
 func (r *reading) firstOfAll() (at store.Position, found bool, err error) {
 	from := r.startPosition()
 	if from.Commit < from.Prepare {
 		return at, false, invalidRequest("The position %v is not valid: its commit position is before its prepare position.", from)
 	}
+
 	at, found, page := r.reader.FirstOfAll(from, r.options.GetBackward())
 	switch page.Result {
 	case messages.ReadAllSuccess:
@@ -76,14 +81,15 @@ func (r *reading) firstOfAll() (at store.Position, found bool, err error) {
 	}
 }
 
-// walkLog makes a step in the log. It calls visit for the events from the cursor on, or for those before it if the read
-// goes backward. It moves the cursor past each event for which visit returns true.
+// walkLog calls visit for the next batch of events in the log, and advances the cursor past each event for which visit
+// returns true. A forward read starts at the cursor, and a backward read just before it.
 func (r *reading) walkLog(cursor *store.Position, filter *core.Filter, visit func(*store.Record) bool) error {
 	log, backward := r.reader.LendingStore(), r.options.GetBackward()
 	walk := log.Log
 	if backward {
 		walk = log.LogBackward
 	}
+
 	records := 0
 	filter.BeginTurn()
 	err := walk(*cursor, r.reader.At, func(e *store.Record) bool {
@@ -93,6 +99,7 @@ func (r *reading) walkLog(cursor *store.Position, filter *core.Filter, visit fun
 		if *cursor = e.Position(); !backward {
 			*cursor = cursor.Next()
 		}
+
 		records++
 		r.stopped = records == maxStep || filter.TurnIsOver()
 		return !r.stopped
@@ -100,7 +107,8 @@ func (r *reading) walkLog(cursor *store.Position, filter *core.Filter, visit fun
 	return cmp.Or(err, r.failed)
 }
 
-// picks reports whether a filter selects an event. If the filter cannot tell, picks returns false and sets r.failed.
+// picks reports whether an event matches the filter. If evaluating the filter fails, it stores the error in r.failed
+// and returns false.
 func (r *reading) picks(filter *core.Filter, e *store.Record) bool {
 	picked, err := filter.Picks(e)
 	if err != nil {
@@ -109,16 +117,19 @@ func (r *reading) picks(filter *core.Filter, e *store.Record) bool {
 	return picked
 }
 
-// filterFailed returns the status for an error of core.Filter.Picks. Clients do not retry its code.
+// filterFailed returns the status for a filter that could not be evaluated on an event. It uses the code
+// InvalidArgument, which clients do not retry.
 func filterFailed(err error) *rpc.Status {
 	return rpc.NewStatus(rpc.InvalidArgument, "Cannot read $all: "+err.Error()+".")
 }
 
-// readFilter returns the filter of a read and the size of its window. The filter is nil if m is nil.
+// readFilter compiles the filter of a read request. It also returns the filter's window, the number of events on which
+// checkpoint intervals are based. The filter is nil if m is nil.
 func readFilter(m *rpcpb.Filter) (filter *core.Filter, window uint64, err error) {
 	if window = uint64(m.GetMax()); m.GetDefaultWindow() != nil {
 		window = realPage
 	}
+
 	of, err := filterOf(m)
 	switch {
 	case of == nil:
@@ -126,13 +137,14 @@ func readFilter(m *rpcpb.Filter) (filter *core.Filter, window uint64, err error)
 	case window == 0:
 		return nil, 0, rpc.NewStatus(rpc.InvalidArgument, "The filter needs a window of at least 1 event.")
 	}
+
 	if filter, err = core.CompileFilter(of); err != nil {
 		return nil, 0, invalidRequest("Cannot read $all: %v.", err)
 	}
 	return filter, window, nil
 }
 
-// filterOf returns what a filter selects, nil for nil.
+// filterOf converts a filter from its gRPC form to the server's own form. It returns nil if m is nil.
 func filterOf(m *rpcpb.Filter) (*groups.Filter, error) {
 	switch e := cmp.Or(m.GetStreams(), m.GetTypes()); {
 	case m == nil:

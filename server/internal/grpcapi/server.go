@@ -33,7 +33,7 @@ import (
 	"github.com/goeventstore/eventstore/server/internal/users"
 )
 
-// Config says what a Server serves.
+// Config holds the services that a Server exposes over gRPC.
 type Config struct {
 	Node        *core.Node
 	Users       *users.Service
@@ -43,11 +43,12 @@ type Config struct {
 	Memory      *held.Memory
 }
 
-// Host gives access to what only the server around this package knows.
+// Host is the enclosing server. It provides the cluster state and the operations that affect the whole node.
 type Host interface {
-	// Role returns the state of this node, and the leader if that is another node and this node knows it.
+	// Role returns the state of this node. leader is nil if this node is the leader, or if no leader is known.
 	Role() (state quorum.State, leader *Address)
-	// ShutDown makes the server refuse requests. The caller sends its reply and then calls rest, which ends the server.
+	// ShutDown makes the server reject new requests. Calling rest ends all subscriptions, and closes the server a
+	// moment later.
 	ShutDown() (rest func())
 	// InCluster reports whether the server is a node of a cluster.
 	InCluster() bool
@@ -61,12 +62,12 @@ type Host interface {
 	Statistics() map[string]string
 }
 
-// Member is a node as this node knows it.
+// Member is a cluster node as it appears in this node's gossip.
 type Member struct {
 	Address
 	State quorum.State
 	Alive bool
-	Time  time.Time // of the last news about it
+	Time  time.Time // when this information was last updated
 }
 
 // Address says where clients reach a node.
@@ -83,36 +84,37 @@ type Server struct {
 	byPath   map[string]*method
 	watchers watchers
 	indexes  *indexes.Set
-	calls    atomic.Int64 // how many are open
+	calls    atomic.Int64 // the number of open calls
 
 	ending    chan struct{} // closed by EndCalls
 	endedOnce sync.Once
 }
 
-// method is a method of a service.
+// method describes one gRPC method: its handler, its limits and how its requests arrive.
 type method struct {
 	service, name string
 	serve         func(*call) error
-	features      []string // for GetSupportedMethods
-	refuses       bool     // it only says why it is not supported, and GetSupportedMethods does not list it
-	twoWay        bool     // the client may send for as long as it wants; else its requests must arrive within a minute
-	manyRequests  bool     // the client sends all its requests before it reads the reply; see skipRequests
-	limit         int64    // the bytes that a request may have, 0 for maxRequest
+	features      []string // the optional features that GetSupportedMethods reports
+	refuses       bool     // the method always fails, so GetSupportedMethods omits it
+	twoWay        bool     // the client may keep sending requests, without the usual one-minute timeout
+	manyRequests  bool     // the client sends a series of requests before it reads the reply
+	limit         int64    // the maximum size of a request in bytes; 0 selects the default
 }
 
-// Limits of calls. Package httpapi has those of connections.
+// These limits apply to gRPC calls. Package httpapi limits the connections that carry them.
 const (
 	maxCalls        = 10_000
 	maxRequest      = 256 << 10
-	maxReadRequest  = held.Block      // a read keeps its names and its filter, and they do not count in Memory
-	maxLargeRequest = 16<<20 + 64<<10 // has room for the largest event
+	maxReadRequest  = held.Block      // small, because a read keeps its names and filter outside the memory budget
+	maxLargeRequest = 16<<20 + 64<<10 // large enough for an event of the maximum size
 	maxCredentials  = 8 << 10
 )
 
-// New returns a server. The caller registers Committed with the node.
+// New returns a server. The caller must arrange for the node to call Committed after each commit.
 func New(cfg *Config) *Server {
 	s := &Server{Config: *cfg, byPath: make(map[string]*method), indexes: indexes.New(cfg.Node.Store), ending: make(chan struct{})}
 	s.indexes.SkipsLike260 = cfg.Node.Dialect.Generation == core.Generation260
+
 	s.methods = slices.Concat(s.streamMethods(), s.severalMethods(), s.groupMethods(), s.nodeMethods())
 	for i := range s.methods {
 		m := &s.methods[i]
@@ -124,23 +126,26 @@ func New(cfg *Config) *Server {
 // Committed wakes the subscriptions to these streams. The writer calls it after each commit.
 func (s *Server) Committed(streams []string) { s.watchers.wake(streams) }
 
-// EndCalls ends the calls that wait, because the server shuts down.
+// EndCalls makes waiting calls, such as subscriptions, fail with the status that the server is shutting down.
 func (s *Server) EndCalls() { s.endedOnce.Do(func() { close(s.ending) }) }
 
-// kurrent reports whether the server follows the recordings of 26.1.0.
+// kurrent reports whether the server imitates KurrentDB 26.1.0 over gRPC, rather than EventStoreDB 23.10.6.
 func (s *Server) kurrent() bool { return s.Node.Dialect.Kurrent }
 
 // ServeHTTP implements http.Handler.
 func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	ctx, cancel := withTimeout(r.Context(), r.Header.Get("Grpc-Timeout"))
 	defer cancel()
+
 	c := &call{Server: s, ctx: ctx, request: r, body: r.Body, w: w, control: http.NewResponseController(w)}
 	w.Header().Set("Content-Type", rpc.ContentType)
+
 	defer s.calls.Add(-1)
 	if s.calls.Add(1) > maxCalls {
 		c.end(rpc.NewStatus(rpc.ResourceExhausted, fmt.Sprintf("The server has reached its limit of %d open calls. Close some of them.", maxCalls)))
 		return
 	}
+
 	defer c.release() // also after a panic
 	err := c.serve()
 	c.skipRequests(err)
@@ -148,7 +153,7 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	c.end(err)
 }
 
-// serve checks a call and runs its method.
+// serve authenticates the caller and runs the handler of the requested method.
 func (c *call) serve() (err error) {
 	c.method = c.byPath[c.request.URL.Path]
 	if c.user, err = c.authenticate(); err != nil {
@@ -160,23 +165,28 @@ func (c *call) serve() (err error) {
 	case c.Node.IsShuttingDown():
 		return errNotReady
 	}
-	// The deadlines of the HTTP side would end subscriptions. They can only fail to be set if the call has ended.
+
+	// Clear the HTTP server's timeouts, which would otherwise abort long-lived subscriptions. Setting a deadline fails
+	// only if the call is already over.
 	_ = c.control.SetWriteDeadline(time.Time{})
 	if c.method.twoWay {
 		_ = c.control.SetReadDeadline(time.Time{})
 	}
+
 	return c.method.serve(c)
 }
 
-// authenticate returns the user of a call, nil for an anonymous one. Wrong credentials are refused for every method.
+// authenticate returns the user who made the call, or nil for an anonymous caller. Wrong credentials are an error even
+// if the method needs no login.
 func (c *call) authenticate() (*access.User, error) {
 	login, password, ok := c.request.BasicAuth()
 	switch anonymous := c.Users.Anonymous(); {
-	case anonymous != nil || !ok: // like a real server, it ignores a token
+	case anonymous != nil || !ok: // a real server ignores bearer tokens, so we do too
 		return anonymous, nil
 	case len(login)+len(password) > maxCredentials:
 		return nil, errUnauthenticated
 	}
+
 	u, err := c.Users.SignIn(dotnet.DecodeUTF8(login), dotnet.DecodeUTF8(password))
 	switch {
 	case errors.Is(err, users.ErrUnauthorized):
@@ -187,8 +197,8 @@ func (c *call) authenticate() (*access.User, error) {
 	return u, err
 }
 
-// withTimeout returns a context that ends as the header grpc-timeout says. A value such as 100m has up to eight digits
-// and a unit. Other values are ignored.
+// withTimeout applies the client's timeout to ctx. header is the value of grpc-timeout: up to eight digits and a unit,
+// such as "100m". A missing or invalid value means no timeout.
 func withTimeout(ctx context.Context, header string) (context.Context, context.CancelFunc) {
 	if n := len(header) - 1; n >= 1 && n <= 8 {
 		count, err := strconv.ParseUint(header[:n], 10, 32)
@@ -206,7 +216,7 @@ var timeoutUnits = map[byte]time.Duration{
 	'H': time.Hour, 'M': time.Minute, 'S': time.Second, 'm': time.Millisecond, 'u': time.Microsecond, 'n': time.Nanosecond,
 }
 
-// statusOf returns the status that the client gets for the error of a method. It logs errors of the store.
+// statusOf converts a handler's error to the gRPC status that the client receives.
 func (c *call) statusOf(err error) *rpc.Status {
 	var status *rpc.Status
 	switch {
@@ -219,6 +229,8 @@ func (c *call) statusOf(err error) *rpc.Status {
 	case errors.Is(err, context.Canceled):
 		return rpc.NewStatus(rpc.Canceled, err.Error())
 	}
+
+	// Treat any other error as a failure of the store. Log the details, and give the client a generic message.
 	c.Node.Log.LogAttrs(c.ctx, slog.LevelError, "cannot read the database", slog.Any("err", err))
 	return rpc.NewStatus(rpc.Unknown, core.TextReadFailed)
 }

@@ -18,13 +18,14 @@ import (
 	"github.com/goeventstore/eventstore/server/internal/quorum"
 )
 
-// Limits of an append to several streams. The writer stores it in one step, while other writes wait.
+// These limits keep a multi-stream append small, because all other writes wait while it is being stored.
 const (
-	maxSeveralBytes   = 32 << 20 // data, metadata, types and names
+	maxSeveralBytes   = 32 << 20 // the total size of data, metadata, event types and stream names
 	maxSeveralRecords = 10_000
-	maxSeveralStreams = 1000 // written or checked
-	// maxSeveralNames bounds the names of the streams, counted for each record and check. The writer remembers each id
-	// with such a name. It must have room for all of them, or it would not recognize a repeated append.
+	maxSeveralStreams = 1000 // includes streams that are only checked, not written
+
+	// maxSeveralNames limits the total length of the stream names, counted once for each record and check. To recognize
+	// a retried append, the server caches each event ID with its stream name. The whole append must fit in that cache.
 	maxSeveralNames = 2 << 20
 )
 
@@ -32,6 +33,7 @@ func (s *Server) severalMethods() []method {
 	if !s.kurrent() {
 		return nil
 	}
+
 	const service, limit = "kurrentdb.protocol.v2.streams.StreamsService", maxSeveralBytes + 1<<20
 	methods := []method{
 		{service: service, name: "AppendSession", limit: limit, manyRequests: true, serve: severalMethod((*several).readSession, sessionConflict)},
@@ -43,32 +45,35 @@ func (s *Server) severalMethods() []method {
 	return methods
 }
 
-// several collects an append to several streams. It decodes one record at a time and checks the limits after each, so
-// that a request cannot take much more memory than it has bytes.
+// several builds an atomic multi-stream append from the client's requests. It checks the limits after decoding each
+// record, so a request cannot use much more memory than its own size.
 type several struct {
 	core.Several
 	call    *call
-	byName  map[string]int // the index of each part, by its name in upper case
-	written []int          // the parts with events, in the order of their first ones
+	byName  map[string]int // maps each upper-cased stream name to its index in Parts
+	written []int          // indexes of the Parts that have events, ordered by their first event
 
 	size, names int
-	recordBytes int              // what counts toward MaxAppendSize
-	counted     int              // how much counts in call.Memory
-	transfers   []*held.Transfer // they count it
+	recordBytes int              // the bytes counted toward the MaxAppendSize setting so far
+	counted     int              // the number of bytes reserved in the server's memory budget
+	transfers   []*held.Transfer // the memory reservations made for this append
 }
 
-// severalMethod returns the function of a method. read collects the append, and conflict describes failed parts.
+// severalMethod builds the gRPC handler for a multi-stream append. read receives the client's requests, and conflict
+// builds the error if a stream is not in the expected state.
 func severalMethod(read func(*several) error, conflict func([]core.Part) error) func(*call) error {
 	return func(c *call) error {
 		if state, leader := c.Host.Role(); state != quorum.Master {
 			return severalNotLeader(leader)
 		}
+
 		s := &several{call: c, byName: make(map[string]int)}
 		defer s.eachTransfer((*held.Transfer).End)
 		if err := read(s); err != nil {
 			return err
 		}
 		s.eachTransfer((*held.Transfer).Received)
+
 		outcome, err := c.Node.AppendSeveral(&s.Several)
 		switch {
 		case err != nil:
@@ -83,11 +88,14 @@ func severalMethod(read func(*several) error, conflict func([]core.Part) error) 
 		case outcome.Failed():
 			return errSeveralTimeout
 		}
+
 		reply := &rpcpb.SeveralReply{Position: outcome.Answer.Commit}
 		for _, i := range s.written {
 			reply.Streams = append(reply.Streams, &rpcpb.StreamState{Stream: s.Parts[i].Stream, State: s.Parts[i].State})
 		}
-		s.eachTransfer((*held.Transfer).End) // a large reply may need the room
+
+		// Release the append's memory first, because a large reply may need it.
+		s.eachTransfer((*held.Transfer).End)
 		s.Parts = nil
 		c.forget()
 		return c.queue(reply)
@@ -100,7 +108,7 @@ func (s *several) eachTransfer(do func(*held.Transfer)) {
 	}
 }
 
-// readSession reads the requests of AppendSession, one for each stream.
+// readSession reads all requests of an AppendSession call. Each request has the records for one stream.
 func (s *several) readSession() error {
 	for {
 		b, err := s.call.next()
@@ -112,6 +120,7 @@ func (s *several) readSession() error {
 		case err != nil:
 			return err
 		}
+
 		if err := s.addSessionPart(b); err != nil {
 			return err
 		}
@@ -124,6 +133,7 @@ func (s *several) addSessionPart(b []byte) error {
 	if err != nil {
 		return undecodable(err)
 	}
+
 	var wrong invalidFields
 	wrong.checkStream("Stream.Stream", m.stream)
 	wrong.addIf(m.expected < core.ExpectStreamExists || m.expected == core.ExpectInvalid, "ExpectedRevision",
@@ -132,23 +142,25 @@ func (s *several) addSessionPart(b []byte) error {
 	if len(wrong) > 0 {
 		return wrong.status(nameSessionPart)
 	}
+
 	if _, known := s.byName[strings.ToUpper(m.stream)]; known {
 		return alreadyInSession(m.stream)
 	}
 	if err := s.addPart(m.stream, m.expected); err != nil {
 		return err
 	}
+
 	return eachField(b, 2, func(b []byte) error {
 		r, err := decodeSeveralRecord(b)
 		if err != nil {
 			return undecodable(err)
 		}
-		r.data = bytes.Clone(r.data) // the next request overwrites this one
+		r.data = bytes.Clone(r.data) // the next request overwrites the buffer
 		return s.addRecord(len(s.Parts)-1, &r)
 	})
 }
 
-// readRecords reads the request of AppendRecords. The checks become the first parts.
+// readRecords reads the single request of an AppendRecords call.
 func (s *several) readRecords() error {
 	b, err := s.call.next()
 	if errors.Is(err, io.EOF) {
@@ -157,7 +169,9 @@ func (s *several) readRecords() error {
 	if err != nil {
 		return err
 	}
-	s.counted = len(b) // the events refer to the request, which the call counts
+	s.counted = len(b) // the events point into the request, whose memory is already accounted for
+
+	// Add the consistency checks first, so that each check has the same index in s.Parts as in the request.
 	if err := eachField(b, 2, s.addCheck); err != nil {
 		return err
 	}
@@ -167,6 +181,8 @@ func (s *several) readRecords() error {
 	if len(s.Order) == 0 {
 		return invalidField(nameRecords, "Records", "Append records request must contain at least one record.")
 	}
+
+	// Checking a stream without writing to it requires permission to read it.
 	for i := range s.Parts {
 		if p := &s.Parts[i]; len(p.Events) == 0 && !s.call.Node.Access.Allowed(s.call.user, p.Stream, access.Read) {
 			return severalDenied(s.call.user, "read", p.Stream)
@@ -184,6 +200,7 @@ func (s *several) addCheck(b []byte) error {
 	if m == nil {
 		return invalidField(nameRecords, field+"TypeCase", "Each consistency check must specify a type.")
 	}
+
 	var wrong invalidFields
 	wrong.checkStream(field+"StreamState.Stream.Stream", m.GetStream())
 	state := m.GetState()
@@ -194,20 +211,25 @@ func (s *several) addCheck(b []byte) error {
 	if len(wrong) > 0 {
 		return wrong.status(nameRecords)
 	}
+
 	return s.addPart(m.GetStream(), state)
 }
 
-// addNamedRecord adds a record to the stream that it names.
+// addNamedRecord decodes one record of an AppendRecords request, and adds it to the events for its stream.
 func (s *several) addNamedRecord(b []byte) error {
 	r, err := decodeSeveralRecord(b)
 	if err != nil {
 		return undecodable(err)
 	}
+
+	// KurrentDB would store the events of two streams that differ only in case in the first stream. We reject such an
+	// append instead.
 	i, known := s.byName[strings.ToUpper(r.stream)]
-	if known && s.Parts[i].Stream != r.stream { // a real server would store the events of both in the first one
+	if known && s.Parts[i].Stream != r.stream {
 		return invalidField(nameRecords, "Stream", fmt.Sprintf("The streams '%s' and '%s' differ only in case. Append to them in separate requests.",
 			shortened(s.Parts[i].Stream), shortened(r.stream)))
 	}
+
 	if !known {
 		var wrong invalidFields
 		if wrong.checkStream("Stream", r.stream); len(wrong) > 0 {
@@ -218,6 +240,7 @@ func (s *several) addNamedRecord(b []byte) error {
 			return err
 		}
 	}
+
 	return s.addRecord(i, &r)
 }
 
@@ -238,6 +261,7 @@ func (s *several) addRecord(part int, r *severalRecord) error {
 		}
 		s.written = append(s.written, part)
 	}
+
 	if len(s.Order) == maxSeveralRecords {
 		return severalTooLarge("records", len(s.Order)+1, maxSeveralRecords)
 	}
@@ -245,6 +269,7 @@ func (s *several) addRecord(part int, r *severalRecord) error {
 	if err != nil {
 		return err
 	}
+
 	if size := core.EventSize(&e); size > core.MaxEventSize {
 		return recordTooLarge(p.Stream, r.id, size, core.MaxEventSize)
 	}
@@ -254,11 +279,13 @@ func (s *several) addRecord(part int, r *severalRecord) error {
 	if err := s.count(p.Stream, len(e.Type)+len(e.Data)+len(e.Metadata)); err != nil {
 		return err
 	}
+
 	p.Events, s.Order = append(p.Events, e), append(s.Order, part)
 	return nil
 }
 
-// checkOptions counts a record toward MaxAppendEventSize and MaxAppendSize.
+// checkOptions adds a record's size to the running total, and enforces the MaxAppendEventSize and MaxAppendSize
+// settings.
 func (s *several) checkOptions(stream string, r *severalRecord) error {
 	rules, size := s.call.Node.Dialect, r.size()
 	switch s.recordBytes += size; {
@@ -270,18 +297,20 @@ func (s *several) checkOptions(stream string, r *severalRecord) error {
 	return nil
 }
 
-// count checks the limits for a name and so many further bytes, and waits until the server has memory for them.
+// count adds a stream name and size more bytes to the append's totals, and fails if a limit is exceeded. For a large
+// append it also reserves memory, and waits if none is available.
 func (s *several) count(stream string, size int) error {
 	s.size, s.names = s.size+len(stream)+size, s.names+len(stream)
-	const overhead = 256 // of an event or a part
+	const overhead = 256 // the estimated extra memory for each event and each stream
 	missing := s.size + overhead*(len(s.Order)+len(s.Parts)) - s.counted
+
 	switch c := s.call; {
 	case s.names > maxSeveralNames:
 		return severalTooLarge("bytes in the stream names of its records and checks", s.names, maxSeveralNames)
 	case s.size > maxSeveralBytes:
 		return severalTooLarge("bytes", s.size, maxSeveralBytes)
 	case missing > held.Block:
-		missing = max(missing, min(s.counted/2, 1<<20)) // so that there are few transfers
+		missing = max(missing, min(s.counted/2, 1<<20)) // reserve ahead, to keep the number of reservations small
 		t, ok := c.Memory.BeginWithin(c.ctx.Done(), int64(missing), func() { _ = c.control.SetReadDeadline(past) })
 		if !ok {
 			return errNoMemory
@@ -291,7 +320,8 @@ func (s *several) count(stream string, size int) error {
 	return nil
 }
 
-// eachField calls do for the embedded messages with a field number, until it returns an error.
+// eachField calls do for each embedded message in b that has the given protobuf field number. It stops at the first
+// error.
 func eachField(b []byte, number protowire.Number, do func([]byte) error) error {
 	f := wire.Fields{Rest: b}
 	for f.Next() {

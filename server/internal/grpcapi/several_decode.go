@@ -17,14 +17,16 @@ import (
 	"github.com/goeventstore/eventstore/server/internal/core"
 )
 
-// Messages with lists are decoded by hand. Generated code would take about 100 bytes for each empty element.
+// This file decodes messages with repeated fields by hand. Generated code would allocate about 100 bytes even for an
+// empty element, so a small request could use a lot of memory.
 
 var (
 	errNotUTF8   = errors.New("a string is not valid UTF-8")
 	flatMessages = proto.UnmarshalOptions{DiscardUnknown: true}
 )
 
-// textField returns the present field as a string. If it is not UTF-8, it ends the iteration with an error.
+// textField returns the current protobuf field as a string. If the field is not valid UTF-8, it sets f.Err, which stops
+// the decoding.
 func textField(f *wire.Fields) string {
 	if !utf8.Valid(f.Bytes) {
 		f.Err = errNotUTF8
@@ -32,7 +34,7 @@ func textField(f *wire.Fields) string {
 	return string(f.Bytes)
 }
 
-// sessionPart is an rpcpb.SessionPart without its records.
+// sessionPart is one decoded request of an AppendSession call. Its records are decoded separately.
 type sessionPart struct {
 	stream     string
 	expected   int64
@@ -55,21 +57,22 @@ func decodeSessionPart(b []byte) (sessionPart, error) {
 	return m, f.Err
 }
 
-// decodeCheck returns nil for a check of an unknown kind.
+// decodeCheck decodes a consistency check of an AppendRecords request. It returns nil if the kind of check is unknown.
 func decodeCheck(b []byte) (*rpcpb.StreamState, error) {
 	var m rpcpb.SeveralRequest_Check
 	err := flatMessages.Unmarshal(b, &m)
 	return m.GetStream(), err
 }
 
-// severalRecord is an rpcpb.SeveralRecord whose properties are still encoded. Its slices refer to the request.
+// severalRecord is one record of a multi-stream append, decoded except for its properties. Its slices point into the
+// request's buffer.
 type severalRecord struct {
 	id, stream string
 	hasID      bool
 	schema     *rpcpb.SeveralRecord_Schema
 	data       []byte
-	properties int    // their encoded size
-	encoded    []byte // the whole record
+	properties int    // the encoded size of the properties in bytes
+	encoded    []byte // the whole record as it was received
 }
 
 func decodeSeveralRecord(b []byte) (severalRecord, error) {
@@ -93,12 +96,13 @@ func decodeSeveralRecord(b []byte) (severalRecord, error) {
 	return r, f.Err
 }
 
-// size returns what a record counts toward the limits of a real server. That adds a format other than JSON and the id of
-// the schema to the properties first.
+// size returns the size of the record as KurrentDB measures it for its append limits.
 func (r *severalRecord) size() int {
 	property := func(key, value string) int {
 		return 1 + protowire.SizeBytes(1+protowire.SizeBytes(len(key))+1+protowire.SizeBytes(1+protowire.SizeBytes(len(value))))
 	}
+
+	// KurrentDB adds the schema ID and any non-JSON format to the properties before it measures them.
 	size := len(r.data) + r.properties + len(r.schema.GetName())
 	if format := r.schema.GetFormat(); format != rpcpb.SeveralRecord_Json {
 		size += property(schemaFormat, format.String())
@@ -109,19 +113,21 @@ func (r *severalRecord) size() int {
 	return size
 }
 
-// event checks a record, and returns it as an event. Its data refer to the request.
+// event validates the record and converts it to an event. The event shares its data with the record.
 func (r *severalRecord) event(d *core.Rules) (messages.NewEvent, error) {
 	name, format := r.schema.GetName(), r.schema.GetFormat()
 	e := messages.NewEvent{ID: severalID(r.id), Type: name, Data: r.data}
 	if format == rpcpb.SeveralRecord_Json {
 		e.ContentType = 1
 	}
+
 	var wrong invalidFields
 	const formatField = "Schema.Format.Schema format"
 	wrong.addIf(r.hasID && e.ID == uuid.Nil, "RecordId.Record ID", "Record ID must be a valid and non-empty UUID.")
 	wrong.addIf(format == rpcpb.SeveralRecord_Unspecified, formatField, "Schema format must not be Unspecified.")
 	wrong.addIf(format < 0 || format > rpcpb.SeveralRecord_Bytes, formatField, "Schema format must be one of Json, Protobuf or Bytes.")
 	wrong.addIf(name == "", "Schema.Name", "Schema name must not be empty")
+
 	allowed, isRefused := "unicode letters, digits", notInType
 	if d.Generation == core.Generation260 {
 		allowed, isRefused = "alphanumeric characters", func(c rune) bool { return c > unicode.MaxASCII || notInType(c) }
@@ -130,21 +136,24 @@ func (r *severalRecord) event(d *core.Rules) (messages.NewEvent, error) {
 		wrong.addIf(true, "Schema.Name",
 			"Schema name can only contain "+allowed+", underscores, dashes, periods, colons, and dollar signs. Attempted Value: "+shortened(name))
 	}
+
 	wrong.addIf(r.schema != nil && r.schema.Id != nil && severalID(r.schema.GetId()) == uuid.Nil, "Schema.Id", "Schema ID must be a valid and non-empty UUID.")
 	if len(wrong) > 0 {
 		return e, wrong.status(nameSessionPart)
 	}
+
 	var w propertyWriter
 	err := w.record(r)
 	e.Metadata = w.json
 	return e, cmp.Or(err, w.checkSize(0))
 }
 
+// notInType reports whether c is forbidden in an event type.
 func notInType(c rune) bool {
 	return !unicode.IsLetter(c) && !unicode.IsNumber(c) && !strings.ContainsRune("_-.:$", c)
 }
 
-// severalID returns the zero id for a string that is no id.
+// severalID parses a UUID. It returns uuid.Nil if text is not a valid UUID.
 func severalID(text string) uuid.UUID {
 	id, err := uuid.Parse(text)
 	if err != nil {

@@ -16,15 +16,16 @@ import (
 	"github.com/goeventstore/eventstore/server/internal/store"
 )
 
-// Errors of appends to several streams have a reason as their first detail, and most have a second one.
+// This file builds the errors of multi-stream appends. The first detail of each status is a machine-readable reason.
+// Most statuses have a second detail with the specifics.
 
-// The domains of reasons.
+// These are the domains in which KurrentDB groups its error reasons.
 const serverDomain, streamsDomain = "server", "streams"
 
-// streamsErrors is the package of the details in streamsDomain.
+// streamsErrors is the protobuf package prefix of the error details that concern streams.
 const streamsErrors = "kurrentdb.protocol.v2.streams.errors."
 
-// The names of the requests in messages.
+// Validation errors refer to the two request types by these names.
 const nameSessionPart, nameRecords = "AppendRequest", "AppendRecordsRequest"
 
 var (
@@ -34,19 +35,20 @@ var (
 		"The append was not confirmed. Either all of its records are stored or none. Retry it with the same record IDs.")
 )
 
-// reasoned returns a status with a reason.
+// reasoned returns a gRPC status that carries a machine-readable reason, in the form of a google.rpc.ErrorInfo.
 func reasoned(code rpc.Code, domain, reason, message string) *rpc.Status {
 	return detailed(rpc.NewStatus(code, message), "google.rpc.ErrorInfo", &rpcpb.ErrorReason{Reason: reason, Domain: domain})
 }
 
-// detailed adds a detail to a status. name is that of its type on a real server.
+// detailed attaches an error detail to s and returns s. name is the detail's full protobuf type name in KurrentDB.
 func detailed(s *rpc.Status, name string, detail proto.Message) *rpc.Status {
-	encoded, _ := proto.Marshal(detail) // it fails only for a string that is not UTF-8
+	encoded, _ := proto.Marshal(detail) // Marshal fails only if a string is not valid UTF-8
 	s.Details = append(s.Details, &rpcpb.Status_Detail{TypeUrl: "type.googleapis.com/" + name, Value: encoded})
 	return s
 }
 
-// shortened cuts a string from the client for an error. Clients drop a status of more than 8 KiB.
+// shortened truncates a string from the client so that it can be quoted in an error. Clients drop a status that is
+// larger than 8 KiB.
 func shortened(text string) string {
 	const limit = 512
 	if len(text) <= limit {
@@ -55,11 +57,13 @@ func shortened(text string) string {
 	return strings.ToValidUTF8(text[:limit], "") + "..."
 }
 
-// severalNotLeader returns the error of a node that does not lead. leader is nil if it knows none.
+// severalNotLeader returns the error that redirects a multi-stream append to the leader. If leader is nil, the error
+// tells the client to retry later.
 func severalNotLeader(leader *Address) error {
 	if leader == nil {
 		return reasoned(rpc.Unavailable, serverDomain, "SERVER_NOT_READY", "No leader is known. Retry later.")
 	}
+
 	s := reasoned(rpc.FailedPrecondition, serverDomain, "NOT_LEADER_NODE",
 		"The server is not the leader node and cannot handle the request. Please retry your request against the leader node directly at "+
 			net.JoinHostPort(leader.Host, strconv.Itoa(leader.Port)))
@@ -80,7 +84,7 @@ func severalDenied(u *access.User, verb, stream string) error {
 	return detailed(s, "kurrent.rpc.AccessDeniedErrorDetails", detail)
 }
 
-// invalidFields has what is wrong with a request.
+// invalidFields collects the validation errors of a request, so that they can be reported together.
 type invalidFields []*rpcpb.InvalidFields_Field
 
 func (f *invalidFields) addIf(wrong bool, name, description string) {
@@ -94,7 +98,7 @@ func (f *invalidFields) checkStream(name, stream string) {
 	f.addIf(stream == store.MetastreamPrefix, name, "Stream must not be '$$'.")
 }
 
-// status returns the error for a request with at least one invalid field.
+// status combines the collected validation errors into one gRPC status. f must not be empty.
 func (f *invalidFields) status(request string) error {
 	var descriptions []string
 	for _, field := range *f {
@@ -104,6 +108,7 @@ func (f *invalidFields) status(request string) error {
 	if len(descriptions) > 1 {
 		text = "\n -- " + strings.Join(descriptions, "\n -- ") + "\n"
 	}
+
 	s := reasoned(rpc.InvalidArgument, serverDomain, "BAD_REQUEST", "The '"+request+"' is invalid:"+text)
 	return detailed(s, "google.rpc.BadRequest", &rpcpb.InvalidFields{Fields: *f})
 }
@@ -132,7 +137,8 @@ func severalTooLarge(what string, size, limit int) error {
 	return detailed(s, streamsErrors+"AppendTransactionSizeExceededErrorDetails", &rpcpb.SeveralTooLarge{Size: int32(size), Limit: int32(limit)})
 }
 
-// sessionConflict returns the error of AppendSession. It names the first deleted stream, or else the first that has failed.
+// sessionConflict returns the error for an AppendSession call in which a stream was not in the expected state. It
+// reports the first failed stream that is deleted, or else the first stream that failed.
 func sessionConflict(parts []core.Part) error {
 	if i := slices.IndexFunc(parts, func(p core.Part) bool { return p.Failed && p.State < core.ExpectNoStream }); i >= 0 {
 		stream := shortened(parts[i].Stream)
@@ -140,6 +146,7 @@ func sessionConflict(parts []core.Part) error {
 			"Stream '"+stream+"' has been tombstoned. It has been permanently removed from the system and cannot be restored.")
 		return detailed(s, streamsErrors+"StreamTombstonedErrorDetails", &rpcpb.StreamConflict{Stream: stream})
 	}
+
 	c := conflictOf(&parts[slices.IndexFunc(parts, func(p core.Part) bool { return p.Failed })])
 	s := reasoned(rpc.FailedPrecondition, streamsDomain, "STREAM_REVISION_CONFLICT", fmt.Sprintf(
 		"Append failed due to a revision conflict on stream '%s'. Expected revision: %d. Actual revision: %d.", c.GetStream(), c.GetExpected(), c.GetActual()))
@@ -150,10 +157,11 @@ func conflictOf(p *core.Part) *rpcpb.StreamConflict {
 	return &rpcpb.StreamConflict{Stream: shortened(p.Stream), Expected: p.Expected, Actual: p.State}
 }
 
-// maxChecksText ends the list of failed checks, so that the status stays below 8 KiB.
+// maxChecksText is the message length after which no more failed checks are listed. It keeps the status below the 8 KiB
+// that clients accept.
 const maxChecksText = 1500
 
-// failedChecks returns the error of AppendRecords.
+// failedChecks returns the error for an AppendRecords call, listing the consistency checks that failed.
 func failedChecks(parts []core.Part) error {
 	text := []byte("Append failed due to consistency violations.\n")
 	detail := new(rpcpb.FailedChecks)
@@ -164,11 +172,12 @@ func failedChecks(parts []core.Part) error {
 			text = fmt.Appendf(text, "\n - Stream '%s'%s.", c.GetStream(), describeConflict(p.Expected, p.State))
 		}
 	}
+
 	s := reasoned(rpc.FailedPrecondition, streamsDomain, "APPEND_CONSISTENCY_VIOLATION", string(text))
 	return detailed(s, streamsErrors+"AppendConsistencyViolationErrorDetails", detail)
 }
 
-// describeConflict returns the words of a real server for a failed check.
+// describeConflict explains how a stream's actual state differs from the expected state, in KurrentDB's wording.
 func describeConflict(expected, actual int64) string {
 	state := fmt.Sprintf(" is at revision %d", actual)
 	switch actual {
@@ -179,6 +188,7 @@ func describeConflict(expected, actual int64) string {
 	case core.ExpectHardDeleted:
 		state = " is tombstoned"
 	}
+
 	switch {
 	case expected >= 0:
 		return fmt.Sprintf("%s, expected revision %d", state, expected)

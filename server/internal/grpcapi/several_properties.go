@@ -16,27 +16,28 @@ import (
 	"github.com/goeventstore/eventstore/internal/protocol/wire"
 )
 
-// Limits of the properties of a record.
+// These limits apply to the properties of each record, which are stored as the event's JSON metadata.
 const (
-	maxPropertyBytes = 1 << 20 // as JSON
+	maxPropertyBytes = 1 << 20 // measured after conversion to JSON
 	maxPropertyDepth = 64
 )
 
-// The properties that the server adds.
+// The server adds these keys to a record's properties to describe its schema.
 const (
 	schemaID     = "$schema.id"
 	schemaName   = "$schema.name"
 	schemaFormat = "$schema.format"
 )
 
-// propertyWriter turns the encoded properties of a record into the JSON that readers get as its metadata. It sets
-// spaces as a real server does: { "a": [ 1, 2 ], "b": { } }.
+// propertyWriter converts a record's protobuf properties to the JSON that is stored as the event's metadata. Its
+// spacing matches KurrentDB's: { "a": [ 1, 2 ], "b": { } }.
 type propertyWriter struct {
 	json  []byte
 	depth int
 }
 
-// record writes the properties of a record. Those of the server replace properties with the same keys.
+// record writes the properties of r as a JSON object, followed by the schema properties that the server adds. If both
+// have the same key, the server's value wins.
 func (w *propertyWriter) record(r *severalRecord) error {
 	own := [][2]string{{schemaName, r.schema.GetName()}, {schemaFormat, r.schema.GetFormat().String()}}
 	if r.schema.GetFormat() != rpcpb.SeveralRecord_Json {
@@ -45,6 +46,7 @@ func (w *propertyWriter) record(r *severalRecord) error {
 	if id := r.schema.GetId(); id != "" {
 		own = append([][2]string{{schemaID, id}}, own...)
 	}
+
 	w.json = append(w.json, '{')
 	index := -1
 	err := eachField(r.encoded, 2, func(b []byte) error {
@@ -60,6 +62,7 @@ func (w *propertyWriter) record(r *severalRecord) error {
 		}
 		return cmp.Or(w.key(key), w.value(value))
 	})
+
 	for _, p := range own {
 		err = cmp.Or(err, w.key(p[0]), w.text(p[1]))
 	}
@@ -80,34 +83,35 @@ func decodeProperty(b []byte) (key string, value []byte, err error) {
 	return key, value, undecodable(f.Err)
 }
 
-// value writes an encoded rpcpb.Value.
+// value converts one protobuf-encoded rpcpb.Value to JSON.
 func (w *propertyWriter) value(b []byte) error {
 	kind, field, err := valueKind(b)
 	if err = cmp.Or(err, w.checkSize(0)); err != nil {
 		return err
 	}
-	content, _ := protowire.ConsumeBytes(field) // valueKind has checked the field
+
+	content, _ := protowire.ConsumeBytes(field) // the field is already known to be well-formed
 	switch kind {
-	case 1:
+	case 1: // null
 		w.json = append(w.json, "null"...)
-	case 2:
+	case 2: // number
 		bits, _ := protowire.ConsumeFixed64(field)
 		number, err := json.Marshal(math.Float64frombits(bits))
 		if err != nil {
 			return invalidProperty("A property is infinite or not a number, which JSON cannot express.")
 		}
 		w.json = append(w.json, number...)
-	case 3:
+	case 3: // string
 		return w.text(string(content))
-	case 4:
+	case 4: // boolean
 		flag, _ := protowire.ConsumeVarint(field)
 		w.json = strconv.AppendBool(w.json, flag != 0)
-	case 5:
+	case 5: // object
 		return w.container('{', '}', content, func(b []byte) error {
 			key, value, err := decodeProperty(b)
 			return cmp.Or(err, w.key(key), w.value(value))
 		})
-	case 6:
+	case 6: // list
 		return w.container('[', ']', content, func(b []byte) error {
 			w.separate()
 			return w.value(b)
@@ -118,10 +122,11 @@ func (w *propertyWriter) value(b []byte) error {
 	return nil
 }
 
-// valueTypes has the wire type of each field of an rpcpb.Value.
+// valueTypes maps each field number of an rpcpb.Value to its protobuf wire type.
 var valueTypes = [...]protowire.Type{1: wire.Varint, 2: protowire.Fixed64Type, 3: wire.Text, 4: wire.Varint, 5: wire.Text, 6: wire.Text}
 
-// valueKind returns the number of the field that an encoded rpcpb.Value has, or 0, and the bytes after its key.
+// valueKind finds the field that is set in an encoded rpcpb.Value. It returns the field's number and the bytes after
+// its tag. The number is 0 if no field is set.
 func valueKind(b []byte) (kind protowire.Number, field []byte, err error) {
 	for len(b) > 0 {
 		number, typ, n := protowire.ConsumeField(b)
@@ -137,11 +142,12 @@ func valueKind(b []byte) (kind protowire.Number, field []byte, err error) {
 	return kind, field, nil
 }
 
-// container writes an object or a list.
+// container writes a JSON object or array between the brackets open and end. It calls element for each entry in b.
 func (w *propertyWriter) container(open, end byte, b []byte, element func([]byte) error) error {
 	if w.depth == maxPropertyDepth {
 		return invalidProperty(fmt.Sprintf("A property has more than %d levels.", maxPropertyDepth))
 	}
+
 	w.depth++
 	w.json = append(w.json, open)
 	err := eachField(b, 1, element)
@@ -150,7 +156,7 @@ func (w *propertyWriter) container(open, end byte, b []byte, element func([]byte
 	return err
 }
 
-// separate writes what precedes an element.
+// separate writes the space before a JSON element, preceded by a comma unless the element is the first.
 func (w *propertyWriter) separate() {
 	if last := w.json[len(w.json)-1]; last != '{' && last != '[' {
 		w.json = append(w.json, ',')
@@ -178,7 +184,7 @@ func (w *propertyWriter) text(s string) error {
 	return nil
 }
 
-// checkSize returns an error if the JSON has no room for so many more bytes.
+// checkSize returns an error if adding more bytes would push the JSON over its size limit.
 func (w *propertyWriter) checkSize(more int) error {
 	if len(w.json)+more > maxPropertyBytes {
 		return invalidProperty(fmt.Sprintf("The properties of a record have more than %d bytes as JSON. Move large values into its data.", maxPropertyBytes))

@@ -22,9 +22,10 @@ func streamIsDeleted(stream string) *rpc.Status {
 	return rpc.NewStatus(rpc.FailedPrecondition, "Event stream '"+stream+"' is deleted.", exception, "stream-deleted", "stream-name", stream)
 }
 
-// refuseNoName returns the status for a request whose stream name is empty, or is missing unless given is true. From
-// 24.10 on, an empty name gets as far as the check of the permissions, which denies it to everybody.
+// refuseNoName returns the status for a request without a stream name. given is true if the name is present but empty.
 func (c *call) refuseNoName(given bool) *rpc.Status {
+	// From 24.10 on, a real server lets an empty name reach its permission check, which denies everyone. We do the same
+	// when we imitate KurrentDB.
 	if given && c.kurrent() && c.Users.Anonymous() == nil {
 		return errDenied
 	}

@@ -14,25 +14,29 @@ import (
 	"github.com/goeventstore/eventstore/server/internal/store"
 )
 
-// readCursor is the place of a subscription.
+// readCursor tracks a subscription's position in a stream, the log or an index, and reads events from there.
 type readCursor interface {
-	// begin sets the place that the request asks for.
+	// begin moves the cursor to the start position that the client requested.
 	begin() error
-	// step adds the next events and notices to the replies.
+	// step adds the next events to the send buffer, along with any checkpoint or caught-up notice.
 	step() error
 }
 
-// subscribe serves a subscription. It has one cursor for old and new events, so there is no moment at which it could lose
-// or repeat one. It watches before it reads: a commit is either in its view of the log, or leaves a signal.
+// subscribe runs a subscription until it fails or is canceled. The same cursor reads both old and new events, so no
+// event can be lost or repeated when the subscription catches up.
 func (r *reading) subscribe(s readCursor) error {
+	// Start watching before taking the snapshot of the log. That way, every commit is either in the snapshot or
+	// triggers the signal.
 	signal, stop := r.watchers.watch(r.stream)
 	defer stop()
+
 	if err := r.beginStep(); err != nil {
 		return err
 	}
 	if err := s.begin(); err != nil {
 		return err
 	}
+
 	confirmation := &rpcpb.ReadReply_Confirmation{Id: uuid.NewString()}
 	err := r.queue(&rpcpb.ReadReply{Content: &rpcpb.ReadReply_Confirmation_{Confirmation: confirmation}})
 	for err == nil {
@@ -43,13 +47,13 @@ func (r *reading) subscribe(s readCursor) error {
 	return err
 }
 
-// streamCursor is a subscription to a stream. The metadata of the stream only decide where it begins. From there it gets
-// every event that the store has.
+// streamCursor tracks a subscription to a single stream. Stream metadata, such as $maxCount, affects only where the
+// subscription starts. From there on it delivers every stored event.
 type streamCursor struct {
 	*reading
-	passed  int64 // the events up to this number are sent or left out
-	last    int64 // the number of the last event that the client has, -1 if there is none
-	missing bool  // the stream does not exist, and 23.10 does not catch up before it does
+	passed  int64 // all events up to this number have been sent or skipped
+	last    int64 // the number of the last event that the client has, or -1 if it has none
+	missing bool  // delays the caught-up notice until the stream exists, as EventStoreDB 23.10 does
 }
 
 func (s *streamCursor) begin() error {
@@ -57,13 +61,14 @@ func (s *streamCursor) begin() error {
 	if err != nil {
 		return err
 	}
+
 	from := s.startNumber()
 	switch {
 	case from < -1:
 		return invalidRequest("The event number %d is too large.", uint64(from))
 	case info.Deleted && (from >= 0 || s.kurrent()):
 		return streamIsDeleted(s.stream)
-	case info.Deleted: // 23.10 does not look at the stream for a subscription from its end
+	case info.Deleted: // EventStoreDB 23.10 allows subscribing from the end of a deleted stream, so we do too
 		s.passed = store.DeletedNumber
 		return nil
 	case from == -1:
@@ -72,10 +77,12 @@ func (s *streamCursor) begin() error {
 	case s.options.GetStream().GetStart() != nil:
 		from = -1
 	}
+
 	first, err := s.reader.FirstReadable(s.stream, &info)
 	if text := core.ReadError(""); errors.As(err, &text) {
 		return rpc.NewStatus(rpc.Unknown, string(text))
 	}
+
 	s.passed, s.last, s.missing = max(from, first-1), from, !info.Exists() && !s.kurrent()
 	return err
 }
@@ -95,6 +102,7 @@ func (s *streamCursor) step() (err error) {
 	if err = cmp.Or(err, s.failed); err != nil || s.stopped || s.live || s.missing {
 		return err
 	}
+
 	notice := &rpcpb.ReadReply_CaughtUp{}
 	if s.last >= 0 {
 		notice.Number = &s.last
@@ -102,8 +110,9 @@ func (s *streamCursor) step() (err error) {
 	return s.catchUp(notice)
 }
 
-// catchUp tells the client that it has all old events. Only 26.1 sends the fields of the notice.
+// catchUp tells the client that the subscription has delivered all existing events and is now live.
 func (r *reading) catchUp(notice *rpcpb.ReadReply_CaughtUp) error {
+	// Only KurrentDB fills in the notice. EventStoreDB sends it empty.
 	if notice.Time = r.noticeTime(); !r.kurrent() {
 		notice = nil
 	}
@@ -111,7 +120,8 @@ func (r *reading) catchUp(notice *rpcpb.ReadReply_CaughtUp) error {
 	return r.queue(&rpcpb.ReadReply{Content: &rpcpb.ReadReply_CaughtUp_{CaughtUp: notice}})
 }
 
-// noticeTime returns the time in a notice. Only 26.1 sends one.
+// noticeTime returns the timestamp for a caught-up notice. It is nil unless we imitate KurrentDB, because EventStoreDB
+// sends no timestamp.
 func (r *reading) noticeTime() *rpcpb.Time {
 	if !r.kurrent() {
 		return nil
@@ -120,15 +130,15 @@ func (r *reading) noticeTime() *rpcpb.Time {
 	return &rpcpb.Time{Seconds: now.Unix(), Nanos: int32(now.Nanosecond())}
 }
 
-// logCursor is a subscription to the log.
+// logCursor tracks a subscription to $all.
 type logCursor struct {
 	*reading
-	next store.Position // the cursor
-	mark store.Position // a subscription from here would lose and repeat nothing; endOfAll if there is none yet
+	next store.Position // where reading continues
+	mark store.Position // where the client can resume without gaps or duplicates; endOfAll if unknown
 
-	filter           *core.Filter // nil without one; then there are no checkpoints
-	window, interval uint64       // numbers of events; a checkpoint follows each interval
-	examined         uint64       // events since the last checkpoint
+	filter           *core.Filter // nil for an unfiltered subscription, which gets no checkpoints
+	window, interval uint64       // in events; a checkpoint is sent after each interval
+	examined         uint64       // the number of events examined since the last checkpoint
 }
 
 func (s *logCursor) begin() (err error) {
@@ -138,6 +148,7 @@ func (s *logCursor) begin() (err error) {
 	if s.interval = s.window * uint64(s.options.GetFilter().GetMultiplier()); s.filter != nil && s.interval == 0 {
 		return invalidRequest("The filter of a subscription needs a checkpoint interval multiplier of at least 1.")
 	}
+
 	s.mark = endOfAll
 	from, end := s.startPosition(), store.Position{Commit: s.reader.At + 1}
 	switch {
@@ -148,11 +159,12 @@ func (s *logCursor) begin() (err error) {
 		s.next, s.mark = end, store.Position{Commit: last, Prepare: last}
 		return err
 	}
+
 	first, found, err := s.firstOfAll()
 	switch s.mark = from; {
 	case s.kurrent():
 		s.next = from.Next()
-	case found: // 23.10 leaves out the first event, even if it is after the position
+	case found: // EventStoreDB 23.10 skips the first event even if it is past the start position, so we do too
 		s.next, s.mark = first.Next(), first
 	default:
 		s.next = end
@@ -164,9 +176,11 @@ func (s *logCursor) step() error {
 	if err := s.walkLog(&s.next, s.filter, s.visit); err != nil || s.stopped || s.live {
 		return err
 	}
+
 	if s.kurrent() && s.examined > 0 {
 		s.addCheckpoint()
 	}
+
 	notice := &rpcpb.ReadReply_CaughtUp{}
 	if s.mark != endOfAll {
 		notice.Position = &rpcpb.Position{Commit: uint64(s.mark.Commit), Prepare: uint64(s.mark.Prepare)}
@@ -174,13 +188,17 @@ func (s *logCursor) step() error {
 	return s.catchUp(notice)
 }
 
-// visit examines an event. As on a real server, a checkpoint among old events names the last event that was sent, or
-// the beginning of the last window in the form (commit, 0).
+// visit sends an event to the client if it passes the filter, and adds a checkpoint when one is due. It returns false
+// if the scan must stop at this event.
 func (s *logCursor) visit(e *store.Record) bool {
-	if s.filter != nil && !s.room(0) { // addCheckpoint does not ask for room
+	// Checkpoints are added without a capacity check, so stop here if the send buffer is already full.
+	if s.filter != nil && !s.room(0) {
 		s.stopped = true
 		return false
 	}
+
+	// While a real server catches up, its checkpoints name either the last event sent, or the start of the last filter
+	// window as (commit, 0). We report the same positions.
 	switch hidden := s.Node.GRPCRules.HiddenFromAll(e.Stream); {
 	case hidden && s.filter == nil:
 	case !hidden && s.picks(s.filter, e):
@@ -195,6 +213,7 @@ func (s *logCursor) visit(e *store.Record) bool {
 	case s.examined%s.window == 0:
 		s.mark = store.Position{Commit: e.Commit}
 	}
+
 	if s.filter != nil {
 		if s.examined++; s.examined == s.interval {
 			s.addCheckpoint()
@@ -203,10 +222,13 @@ func (s *logCursor) visit(e *store.Record) bool {
 	return true
 }
 
-// addCheckpoint adds a checkpoint to the replies. It does not wait, so the store may call it. A subscription that catches
-// up has one for every few events, so this encodes rpcpb.ReadReply_Checkpoint without allocations.
+// addCheckpoint adds a checkpoint reply to the send buffer. It never blocks, so it is safe to call while iterating over
+// the store.
 func (s *logCursor) addCheckpoint() {
 	s.examined = 0
+
+	// Encode rpcpb.ReadReply_Checkpoint by hand to avoid allocations. A subscription that is catching up sends a
+	// checkpoint every few events.
 	var room [2][48]byte
 	fields := appendNonZero(appendNonZero(room[0][:0], 1, s.mark.Commit), 2, s.mark.Prepare)
 	if s.kurrent() {
@@ -216,7 +238,7 @@ func (s *logCursor) addCheckpoint() {
 	s.out = rpc.EndMessage(wire.AppendBytes(rpc.BeginMessage(s.out), 3, fields), len(s.out))
 }
 
-// appendNonZero appends a number as the field num, unless it is 0.
+// appendNonZero encodes v as the protobuf field num. It omits a zero, as generated code does.
 func appendNonZero(b []byte, num protowire.Number, v int64) []byte {
 	if v == 0 {
 		return b

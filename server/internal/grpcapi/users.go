@@ -13,7 +13,8 @@ func (s *Server) userMethods() []method {
 	of := func(name string, serve func(*call) error) method {
 		return method{service: "event_store.client.users.Users", name: name, serve: onlyFor(anyLogin, serve)}
 	}
-	// Package users checks that the caller is an administrator.
+
+	// change builds a method that modifies a user. Package users checks that the caller is an administrator.
 	change := func(name string, do func(*call, *options) users.Result) method {
 		return of(name, unary(func(c *call, m *rpcpb.UserRequest) (*rpcpb.Empty, error) {
 			if m.GetOptions() == nil {
@@ -22,6 +23,7 @@ func (s *Server) userMethods() []method {
 			return &rpcpb.Empty{}, userError(m.GetOptions().GetLogin(), do(c, m.GetOptions()))
 		}))
 	}
+
 	return []method{
 		change("Create", func(c *call, o *options) users.Result {
 			return s.Users.Create(c.user, o.GetLogin(), o.GetFullName(), o.GetPassword(), o.GetGroups())
@@ -48,12 +50,13 @@ func (c *call) changePassword(m *rpcpb.PasswordChange) (*rpcpb.Empty, error) {
 	return &rpcpb.Empty{}, userError(o.GetLogin(), c.Users.ChangePassword(o.GetLogin(), o.GetCurrent(), o.GetPassword()))
 }
 
-// userDetails sends one user, or all if the request names none.
+// userDetails sends the details of the requested user, or of all users if the request has no login name.
 func (c *call) userDetails() error {
 	var request rpcpb.UserRequest
 	if err := c.receiveOne(&request); err != nil {
 		return err
 	}
+
 	login := request.GetOptions().GetLogin()
 	found := make([]users.Details, 1)
 	var result users.Result
@@ -62,6 +65,7 @@ func (c *call) userDetails() error {
 	} else {
 		found[0], result = c.Users.Get(login)
 	}
+
 	err := userError(login, result)
 	for i := 0; i < len(found) && err == nil; i++ {
 		u := &found[i]
@@ -73,7 +77,7 @@ func (c *call) userDetails() error {
 	return err
 }
 
-// userError returns the status for a result, nil for a success.
+// userError converts a result of the user service to a gRPC status. It returns nil on success.
 func userError(login string, result users.Result) error {
 	switch result {
 	case users.Success:

@@ -6,17 +6,18 @@ import (
 	"github.com/goeventstore/eventstore/server/internal/core"
 )
 
-// watchers has the calls that wait for new events.
+// watchers tracks the subscriptions that are waiting for new events, so that a commit can wake them.
 type watchers struct {
 	mu       sync.Mutex
-	byStream map[string]map[chan struct{}]bool // "" stands for the whole log
+	byStream map[string]map[chan struct{}]bool // the key "" holds the subscriptions to all streams
 }
 
-// watch returns a channel that has a signal after each commit with events of a stream, or of any stream for "".
+// watch returns a channel that is signaled after each commit to stream. An empty name watches all streams.
 func (w *watchers) watch(stream string) (signal <-chan struct{}, stop func()) {
 	c := make(chan struct{}, 1)
 	w.mu.Lock()
 	defer w.mu.Unlock()
+
 	if w.byStream == nil {
 		w.byStream = make(map[string]map[chan struct{}]bool)
 	}
@@ -24,6 +25,7 @@ func (w *watchers) watch(stream string) (signal <-chan struct{}, stop func()) {
 		w.byStream[stream] = make(map[chan struct{}]bool)
 	}
 	w.byStream[stream][c] = true
+
 	return c, func() {
 		w.mu.Lock()
 		defer w.mu.Unlock()
@@ -33,13 +35,14 @@ func (w *watchers) watch(stream string) (signal <-chan struct{}, stop func()) {
 	}
 }
 
-// wake signals the watchers of these streams.
+// wake signals the subscriptions to the given streams, and the subscriptions to the whole log.
 func (w *watchers) wake(streams []string) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if len(w.byStream) == 0 || len(streams) == 0 {
 		return
 	}
+
 	for c := range w.byStream[""] {
 		core.Signal(c)
 	}
