@@ -70,7 +70,7 @@ type singleWrite struct {
 }
 
 func (d *singleWrite) Reply(_ *core.Origin, outcome *core.Outcome) {
-	d.answered(outcome)
+	d.setOutcome(outcome)
 	close(d.done)
 }
 
@@ -81,7 +81,7 @@ var errWriteOrder = invalidRequest("The first message must contain the options, 
 
 // receiveOptions reads and validates the first request, which names the stream and its expected version.
 func (d *singleWrite) receiveOptions(c *call, right access.Right) error {
-	b, err := c.next()
+	b, err := c.nextRequest()
 	if err != nil && !errors.Is(err, io.EOF) {
 		return err
 	}
@@ -103,7 +103,7 @@ func (d *singleWrite) receiveOptions(c *call, right access.Right) error {
 func (d *singleWrite) receiveEvents(c *call) error {
 	var m rpc.WriteRequest
 	for {
-		b, err := c.next()
+		b, err := c.nextRequest()
 		switch {
 		case errors.Is(err, io.EOF):
 			return nil
@@ -127,7 +127,7 @@ func (d *singleWrite) receiveEvents(c *call) error {
 // write submits the append or delete and waits for its result. A wrong expected version is not returned as an error, so
 // the caller must check d.outcome for it.
 func (d *singleWrite) write(c *call) error {
-	if err := c.takesWrites(c.requiresLeader()); err != nil {
+	if err := c.checkAcceptsWrites(c.requiresLeader()); err != nil {
 		return err
 	}
 

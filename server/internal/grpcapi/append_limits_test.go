@@ -58,17 +58,17 @@ func TestLimitsOfAnAppendIn261(t *testing.T) {
 	cfg := server.Config{Dialect: server.Dialect261(), MaxAppendSize: 100, MaxAppendEventSize: 50, EnableAtomPubOverHTTP: true}
 	withStreams(t, cfg, func(t *testing.T, c streamsClient) {
 		c.write("a", proposed(2, "t", strings.Repeat("x", 48))) // a character of the type counts twice
-		for _, refused := range []struct {
+		for _, rejected := range []struct {
 			events, size     int
 			exception, batch string
 		}{
 			{1, 49, "maximum-append-event-size-exceeded", "a MaximumAppendEventSizeExceeded"},
 			{3, 32, "maximum-append-size-exceeded", "a MaximumAppendSizeExceeded"},
 		} {
-			events := proposed(refused.events, "t", strings.Repeat("x", refused.size))
+			events := proposed(rejected.events, "t", strings.Repeat("x", rejected.size))
 			_, end := c.tryAppend("a", "any{}", events)
-			require.Equal(t, refused.exception, end.trailers.Get("Exception"))
-			require.Equal(t, refused.batch, nextBatchReply(c.open(streamsService+"BatchAppend", c.part(uuid.New(), "a", "any{}", true, events))))
+			require.Equal(t, rejected.exception, end.trailers.Get("Exception"))
+			require.Equal(t, rejected.batch, nextBatchReply(c.open(streamsService+"BatchAppend", c.part(uuid.New(), "a", "any{}", true, events))))
 		}
 
 		records := func(size int, streams ...string) *rpcpb.SeveralRequest {
@@ -103,7 +103,7 @@ func TestLimitsOfAnAppendIn261(t *testing.T) {
 	})
 }
 
-func TestLimitsThatARealServerRefuses(t *testing.T) {
+func TestLimitsThatARealServerRejects(t *testing.T) {
 	t.Parallel()
 	kurrent := server.Dialect261()
 	kurrent.TLS = false

@@ -51,26 +51,26 @@ type batch struct {
 // batchWrite is one append within a BatchAppend call. It implements core.Requester to receive its result.
 type batchWrite struct {
 	draft
-	batch   *batch
-	id      []byte // the encoded correlation ID, which the reply repeats
-	idSpace [24]byte
-	refusal *rpc.Status   // set if the append was rejected before it was submitted
-	timeout time.Duration // how long to wait for each further part of the append
-	due     time.Time     // the append times out if its next part has not arrived by then
+	batch     *batch
+	id        []byte // the encoded correlation ID, which the reply repeats
+	idSpace   [24]byte
+	rejection *rpc.Status   // set if the append was rejected before it was submitted
+	timeout   time.Duration // how long to wait for each further part of the append
+	due       time.Time     // the append times out if its next part has not arrived by then
 }
 
 func (w *batchWrite) Reply(_ *core.Origin, outcome *core.Outcome) {
-	w.answered(outcome)
+	w.setOutcome(outcome)
 	w.batch.mu.Lock()
 	defer w.batch.mu.Unlock()
-	w.batch.ready(w)
+	w.batch.queueReply(w)
 }
 
 func (w *batchWrite) Flush()           { core.Signal(w.batch.wake) }
 func (w *batchWrite) BodyReleased(int) {}
 
-// ready queues the reply to a completed append. The caller must hold b.mu.
-func (b *batch) ready(w *batchWrite) {
+// queueReply queues the reply to a completed append. The caller must hold b.mu.
+func (b *batch) queueReply(w *batchWrite) {
 	b.done = append(b.done, w)
 	b.doneBytes += len(w.stream)
 }
@@ -83,7 +83,7 @@ func (c *call) batchAppend() error {
 		call: c, needsLeader: c.requiresLeader(), wake: make(chan struct{}, 1), sent: make(chan struct{}, 1),
 		unfinished: make(map[uuid.UUID]*batchWrite),
 	}
-	received := c.receiveBeside(b.receiveAll)
+	received := c.receiveInBackground(b.receiveAll)
 
 	timer := time.NewTimer(batchPartTimeout)
 	defer timer.Stop()
@@ -110,7 +110,7 @@ func (c *call) batchAppend() error {
 			received = nil
 		case <-c.ctx.Done():
 			return c.ctx.Err()
-		case <-c.ending:
+		case <-c.shuttingDown:
 			return errShuttingDown
 		}
 	}
@@ -125,7 +125,7 @@ func (b *batch) takeDone(spare []*batchWrite) (done []*batchWrite, due time.Time
 	for id, w := range b.unfinished {
 		if time.Until(w.due) <= 0 {
 			delete(b.unfinished, id)
-			b.refuse(w, errBatchTimeout)
+			b.reject(w, errBatchTimeout)
 		} else if due.IsZero() || w.due.Before(due) {
 			due = w.due
 		}
@@ -135,16 +135,16 @@ func (b *batch) takeDone(spare []*batchWrite) (done []*batchWrite, due time.Time
 	return done, due
 }
 
-// refuse fails an append that has not been submitted, and queues its error reply. The caller must hold b.mu.
-func (b *batch) refuse(w *batchWrite, status *rpc.Status) {
+// reject fails an append that has not been submitted, and queues its error reply. The caller must hold b.mu.
+func (b *batch) reject(w *batchWrite, status *rpc.Status) {
 	w.discard(b.call)
-	w.refusal, w.size = status, 0
+	w.rejection, w.size = status, 0
 	b.appends++
-	b.ready(w)
+	b.queueReply(w)
 }
 
 // sendReplies sends a reply for each append in done, and returns the number of appends that are still unanswered.
-func (b *batch) sendReplies(done []*batchWrite) (left int, err error) {
+func (b *batch) sendReplies(done []*batchWrite) (unanswered int, err error) {
 	size := 0
 	for _, w := range done {
 		reply := rpc.BatchReply{EncodedID: w.id, Stream: w.stream, Error: w.encodedError(), Written: w.written()}
@@ -161,14 +161,14 @@ func (b *batch) sendReplies(done []*batchWrite) (left int, err error) {
 	b.mu.Lock()
 	b.appends -= len(done)
 	b.bytes -= size
-	left = b.appends
+	unanswered = b.appends
 	b.mu.Unlock()
 
 	if len(done) == 0 {
-		return left, nil
+		return unanswered, nil
 	}
 	core.Signal(b.sent)
-	return left, b.flush()
+	return unanswered, b.flush()
 }
 
 // receiveAll reads and processes requests until the client stops sending or an error ends the call. It then rejects any
@@ -179,17 +179,17 @@ func (b *batch) receiveAll() error {
 		defer b.mu.Unlock()
 		for id, w := range b.unfinished {
 			delete(b.unfinished, id)
-			b.refuse(w, errBatchUnfinished)
+			b.reject(w, errBatchUnfinished)
 		}
 	}()
 
 	var m rpc.BatchRequest
 	for {
-		if err := b.waitForRoom(); err != nil {
+		if err := b.waitForCapacity(); err != nil {
 			return err
 		}
 
-		encoded, err := b.next()
+		encoded, err := b.nextRequest()
 		switch {
 		case errors.Is(err, io.EOF):
 			return nil
@@ -206,9 +206,9 @@ func (b *batch) receiveAll() error {
 	}
 }
 
-// waitForRoom blocks while too many appends are unanswered, or they use too much memory. This slows down a client that
-// sends faster than it reads.
-func (b *batch) waitForRoom() error {
+// waitForCapacity blocks while too many appends are unanswered, or they use too much memory. This slows down a client
+// that sends faster than it reads.
+func (b *batch) waitForCapacity() error {
 	for {
 		b.mu.Lock()
 		full := b.appends >= maxBatchAppends || b.bytes >= maxBatchBytes || b.doneBytes >= maxBatchReplies
@@ -217,7 +217,7 @@ func (b *batch) waitForRoom() error {
 			return nil
 		}
 
-		b.forget()
+		b.releaseRequest()
 		select {
 		case <-b.sent:
 		case <-b.ctx.Done():
@@ -254,30 +254,30 @@ func (b *batch) receivePart(m *rpc.BatchRequest) error {
 	switch {
 	case status != nil || err != nil:
 	case m.Final:
-		if err = b.takesWrites(b.needsLeader); errors.Is(err, errNotReady) {
+		if err = b.checkAcceptsWrites(b.needsLeader); errors.Is(err, errNotReady) {
 			status, err = errNotReady, nil
 		}
 	case others >= maxBatchUnfinished:
 		status = invalidRequest("The call has %d unfinished appends. Send their final parts first.", others)
 	default:
-		status = w.count(b.call)
+		status = w.reserveMemory(b.call)
 	}
 	if err != nil {
 		w.discard(b.call)
 		return err
 	}
 
-	b.pass(w, m, status)
+	b.dispatch(w, m, status)
 	return nil
 }
 
-// pass moves an append on after one of its parts has been read. It rejects the append if refusal is set, submits it if
-// the part was the final one, and otherwise keeps it until the next part arrives.
-func (b *batch) pass(w *batchWrite, m *rpc.BatchRequest, refusal *rpc.Status) {
+// dispatch moves an append on after one of its parts has been read. It rejects the append if rejection is set, submits
+// it if the part was the final one, and otherwise keeps it until the next part arrives.
+func (b *batch) dispatch(w *batchWrite, m *rpc.BatchRequest, rejection *rpc.Status) {
 	b.mu.Lock()
 	switch {
-	case refusal != nil:
-		b.refuse(w, refusal)
+	case rejection != nil:
+		b.reject(w, rejection)
 	case !m.Final:
 		w.due, b.unfinished[m.ID] = time.Now().Add(w.timeout), w
 	default:
@@ -286,7 +286,7 @@ func (b *batch) pass(w *batchWrite, m *rpc.BatchRequest, refusal *rpc.Status) {
 	}
 	b.mu.Unlock()
 
-	if refusal == nil && m.Final {
+	if rejection == nil && m.Final {
 		w.submit(b.call, w)
 	} else {
 		core.Signal(b.wake)

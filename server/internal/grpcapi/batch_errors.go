@@ -18,7 +18,7 @@ var (
 
 // encodedError returns the encoded error for the append's reply, or nil if the append succeeded.
 func (w *batchWrite) encodedError() []byte {
-	if w.refusal == nil && !w.outcome.Failed() {
+	if w.rejection == nil && !w.outcome.Failed() {
 		return nil
 	}
 	encoded, _ := proto.Marshal(w.failure()) // Marshal fails only if a string is not valid UTF-8
@@ -36,13 +36,13 @@ func (w *batchWrite) failure() *rpcpb.Status {
 	}
 
 	switch o := &w.outcome; {
-	case w.refusal == errNotReady || o.NotReady: // a real server omits the status code here, so we do too
+	case w.rejection == errNotReady || o.NotReady: // a real server omits the status code here, so we do too
 		return &rpcpb.Status{Message: errNotReady.Message, Details: []*rpcpb.Status_Detail{{TypeUrl: "type.googleapis.com/google.protobuf.Empty"}}}
-	case w.refusal == errDenied:
+	case w.rejection == errDenied:
 		return batchError(rpc.PermissionDenied, "AccessDenied", nil)
-	case w.refusal == errNoMemory || w.refusal == errBatchTimeout: // reported as a timeout, because the client may retry
-	case w.refusal != nil:
-		return batchError(rpc.InvalidArgument, "BadRequest", &rpcpb.BatchReply_BadRequest{Message: w.refusal.Message})
+	case w.rejection == errNoMemory || w.rejection == errBatchTimeout: // reported as a timeout, so the client may retry
+	case w.rejection != nil:
+		return batchError(rpc.InvalidArgument, "BadRequest", &rpcpb.BatchReply_BadRequest{Message: w.rejection.Message})
 	case o.Refusal != "":
 		status := batchError(rpc.Unknown, "Unknown", nil)
 		status.Message = o.Refusal

@@ -34,23 +34,23 @@ type call struct {
 	method  *method
 	user    *access.User // nil for an anonymous user
 
-	body      io.Reader // the request body; handlers that read many requests wrap it in a buffer
-	head      [rpc.HeadSize]byte
-	in        []byte         // the most recently received request
-	received  *held.Transfer // the memory reservation for the current request; nil if the request is small
-	receiving sync.WaitGroup // tracks the background goroutine that receives requests, if there is one
+	body       io.Reader // the request body; handlers that read many requests wrap it in a buffer
+	head       [rpc.HeadSize]byte
+	in         []byte         // the most recently received request
+	inTransfer *held.Transfer // the memory reservation for the current request; nil if the request is small
+	receiving  sync.WaitGroup // tracks the background goroutine that receives requests, if there is one
 
-	out      []byte         // encoded replies that are waiting to be sent
-	sending  *held.Transfer // the memory reservation for a large reply, or nil
-	reserved int            // the number of bytes reserved for a large reply
-	wanted   int            // the size of a reply that did not fit; the next flush makes space for it
-	replied  bool           // the response headers have been sent
+	out         []byte         // encoded replies that are waiting to be sent
+	outTransfer *held.Transfer // the memory reservation for a large reply, or nil
+	reserved    int            // the number of bytes reserved for a large reply
+	blockedSize int            // the size of a reply that did not fit; the next flush makes space for it
+	replied     bool           // the response headers have been sent
 }
 
-// next reads the next request from the client, or returns io.EOF if there are no more. The returned bytes are valid
-// only until the following request is read.
-func (c *call) next() ([]byte, error) {
-	c.forget()
+// nextRequest reads the next request from the client, or returns io.EOF if there are no more. The returned bytes are
+// valid only until the following request is read.
+func (c *call) nextRequest() ([]byte, error) {
+	c.releaseRequest()
 
 	size, err := rpc.ReadHead(c.body, &c.head)
 	switch {
@@ -64,7 +64,7 @@ func (c *call) next() ([]byte, error) {
 		return nil, rpc.NewStatus(rpc.ResourceExhausted, "Received message exceeds the maximum configured message size.")
 	case size > held.Block:
 		var ok bool
-		if c.received, ok = c.Memory.BeginWithin(c.ctx.Done(), size, func() { _ = c.control.SetReadDeadline(past) }); !ok {
+		if c.inTransfer, ok = c.Memory.BeginWithin(c.ctx.Done(), size, func() { _ = c.control.SetReadDeadline(expiredDeadline) }); !ok {
 			return nil, errNoMemory
 		}
 	}
@@ -74,28 +74,28 @@ func (c *call) next() ([]byte, error) {
 		if _, err := io.ReadFull(c.body, block); err != nil {
 			return nil, readFailure(err)
 		}
-		if c.received != nil {
-			c.received.Advance()
+		if c.inTransfer != nil {
+			c.inTransfer.Advance()
 		}
 	}
-	if c.received != nil {
-		c.received.Received()
+	if c.inTransfer != nil {
+		c.inTransfer.Received()
 	}
 	return c.in, nil
 }
 
-// forget frees the current request and its memory reservation, if the request is large.
+// releaseRequest frees the current request and its memory reservation, if the request is large.
 //
 // Call it before waiting for the client. The server cannot reclaim the memory of a fully received request, so an idle
 // client could otherwise hold it forever.
-func (c *call) forget() {
-	if c.received.End(); c.received != nil {
-		c.in, c.received = nil, nil
+func (c *call) releaseRequest() {
+	if c.inTransfer.End(); c.inTransfer != nil {
+		c.in, c.inTransfer = nil, nil
 	}
 }
 
-// past is a deadline that has already expired. Setting it interrupts a blocked read or write.
-var past = time.Unix(1, 0)
+// expiredDeadline is a deadline that has already expired. Setting it interrupts a blocked read or write.
+var expiredDeadline = time.Unix(1, 0)
 
 // readFailure converts an error from reading a request into the error that ends the call.
 func readFailure(err error) error {
@@ -112,11 +112,11 @@ func readFailure(err error) error {
 
 // receive decodes the next request into m. It returns io.EOF after the last one.
 func (c *call) receive(m proto.Message) error {
-	b, err := c.next()
+	b, err := c.nextRequest()
 	if err != nil {
 		return err
 	}
-	defer c.forget() // safe, because Unmarshal copies the bytes
+	defer c.releaseRequest() // safe, because Unmarshal copies the bytes
 	return undecodable(proto.UnmarshalOptions{DiscardUnknown: true}.Unmarshal(b, m))
 }
 
@@ -137,14 +137,14 @@ func undecodable(err error) error {
 	return rpc.NewStatus(rpc.Internal, fmt.Sprintf("The request could not be decoded: %v", err))
 }
 
-// receiveBeside runs receive in a new goroutine, so that the handler can send replies while requests arrive. The
+// receiveInBackground runs receive in a new goroutine, so that the handler can send replies while requests arrive. The
 // returned channel delivers the result of receive.
 //
 // When the handler returns, the server cancels the context, interrupts any blocked read and waits for the goroutine.
-func (c *call) receiveBeside(receive func() error) <-chan error {
+func (c *call) receiveInBackground(receive func() error) <-chan error {
 	ended := make(chan error, 1)
 	c.receiving.Go(func() {
-		defer c.forget()
+		defer c.releaseRequest()
 		ended <- receive()
 	})
 	return ended
@@ -172,7 +172,7 @@ func unary[Request any, P interface {
 
 // queue buffers a reply until the next flush or the end of the call. If the buffer is full, it flushes first.
 func (c *call) queue(m proto.Message) (err error) {
-	for size := proto.Size(m); !c.room(size); {
+	for size := proto.Size(m); !c.hasCapacity(size); {
 		if err := c.flush(); err != nil {
 			return err
 		}
@@ -184,16 +184,16 @@ func (c *call) queue(m proto.Message) (err error) {
 	return nil
 }
 
-// room reports whether a reply of about size bytes fits in the send buffer. If not, the caller must flush and ask
-// again. It never blocks, so it is safe to call while iterating over the store.
+// hasCapacity reports whether a reply of about size bytes fits in the send buffer. If not, the caller must flush and
+// ask again. It never blocks, so it is safe to call while iterating over the store.
 //
 // This limits the memory that a slow client can tie up to held.Block bytes, or to one large reply for which memory has
 // been reserved.
-func (c *call) room(size int) bool {
+func (c *call) hasCapacity(size int) bool {
 	if len(c.out)+size <= held.Block || len(c.out) == 0 && size <= c.reserved {
 		return true
 	}
-	c.wanted = size
+	c.blockedSize = size
 	return false
 }
 
@@ -208,13 +208,13 @@ func (c *call) flush() error {
 	}
 
 	// If the next reply is large, wait until the server has memory for it.
-	size := c.wanted
-	if c.wanted = 0; size <= held.Block {
+	size := c.blockedSize
+	if c.blockedSize = 0; size <= held.Block {
 		return c.ctx.Err()
 	}
 
 	var ok bool
-	if c.sending, ok = c.Memory.BeginWithin(c.ctx.Done(), int64(size), func() { _ = c.control.SetWriteDeadline(past) }); !ok {
+	if c.outTransfer, ok = c.Memory.BeginWithin(c.ctx.Done(), int64(size), func() { _ = c.control.SetWriteDeadline(expiredDeadline) }); !ok {
 		return errNoMemory
 	}
 	c.reserved = size
@@ -228,14 +228,14 @@ func (c *call) write() error {
 		if _, err := c.w.Write(block); err != nil {
 			return context.Canceled
 		}
-		if c.sending != nil {
-			c.sending.Advance()
+		if c.outTransfer != nil {
+			c.outTransfer.Advance()
 		}
 	}
 
 	c.out = c.out[:0]
-	if c.sending.End(); c.sending != nil {
-		c.out, c.sending, c.reserved = nil, nil, 0
+	if c.outTransfer.End(); c.outTransfer != nil {
+		c.out, c.outTransfer, c.reserved = nil, nil, 0
 	}
 	return nil
 }
@@ -255,7 +255,7 @@ func (c *call) wait(signal <-chan struct{}) error {
 		return nil
 	case <-c.ctx.Done():
 		return c.ctx.Err()
-	case <-c.ending:
+	case <-c.shuttingDown:
 		return errShuttingDown
 	}
 }
@@ -273,21 +273,21 @@ const (
 // sending may report a canceled call instead of the real error, as the .NET client does.
 //
 // It does nothing if the call has run out of time or memory, so that such a call ends at once.
-func (c *call) skipRequests(refusal error) {
+func (c *call) skipRequests(callErr error) {
 	var status *rpc.Status
-	if c.method == nil || !c.method.manyRequests || !errors.As(refusal, &status) ||
+	if c.method == nil || !c.method.clientStreaming || !errors.As(callErr, &status) ||
 		status.Code == rpc.DeadlineExceeded || status.Code == rpc.ResourceExhausted {
 		return
 	}
 
-	c.forget()
+	c.releaseRequest()
 	if c.control.SetReadDeadline(time.Now().Add(skipTimeout)) == nil {
 		_, _ = io.CopyN(io.Discard, c.body, maxSkipped) // the status is sent in any case
 	}
 }
 
-// end completes the call by sending any buffered replies, followed by the gRPC status for err.
-func (c *call) end(err error) {
+// finish completes the call by sending any buffered replies, followed by the gRPC status for err.
+func (c *call) finish(err error) {
 	_ = c.write() // a failure means that the client has disconnected
 
 	// A real server copies names into trailers without escaping them. If a name has a character that HTTP forbids
@@ -315,8 +315,8 @@ func invalidInHeader(text string) bool {
 // release cleans up after a call. It stops the goroutine that receives requests, if any, and returns all reserved
 // memory.
 func (c *call) release() {
-	_ = c.control.SetReadDeadline(past) // interrupts a blocked read; fails only if the call is already over
+	_ = c.control.SetReadDeadline(expiredDeadline) // interrupts a blocked read; fails only if the call is already over
 	c.receiving.Wait()
-	c.received.End()
-	c.sending.End()
+	c.inTransfer.End()
+	c.outTransfer.End()
 }

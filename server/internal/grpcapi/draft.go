@@ -34,11 +34,11 @@ type draft struct {
 	expect   rpc.Expectation
 	expected int64 // the expected version: an event number, or a constant such as core.ExpectAny
 
-	data     int           // the bytes counted toward the MaxAppendSize setting so far
-	tooLarge proto.Message // the error detail for a BatchAppend reply, set when a size limit is exceeded
-	size     int           // the estimated memory use in bytes
-	transfer *held.Transfer
-	counted  int // the number of bytes reserved in the server's memory budget
+	dataBytes int           // the bytes counted toward the MaxAppendSize setting so far
+	tooLarge  proto.Message // the error detail for a BatchAppend reply, set when a size limit is exceeded
+	size      int           // the estimated memory use in bytes
+	transfer  *held.Transfer
+	reserved  int // the number of bytes reserved in the server's memory budget
 
 	outcome core.Outcome
 }
@@ -65,7 +65,7 @@ func (d *draft) begin(c *call, o *rpc.WriteOptions, names *messages.Names, right
 
 	switch {
 	case d.stream == "":
-		return c.refuseNoName(o.HasStream)
+		return c.noStreamNameError(o.HasStream)
 	case o.Number < core.ExpectNoStream:
 		return invalidRequest("The expected version %d is too large.", uint64(o.Number))
 	case !c.Node.Access.Allowed(c.user, d.stream, right):
@@ -96,7 +96,7 @@ func (d *draft) add(c *call, e *rpc.ProposedEvent) *rpc.Status {
 	}
 
 	if d.size > held.Block {
-		if status := d.count(c); status != nil {
+		if status := d.reserveMemory(c); status != nil {
 			return status
 		}
 	}
@@ -116,7 +116,7 @@ func (d *draft) add(c *call, e *rpc.ProposedEvent) *rpc.Status {
 	}
 	for i := range added {
 		e := &added[i]
-		e.Data, e.Metadata = d.keep(e.Data), d.keep(e.Metadata)
+		e.Data, e.Metadata = d.copyToBody(e.Data), d.copyToBody(e.Metadata)
 	}
 	return nil
 }
@@ -133,10 +133,10 @@ func (d *draft) checkSize(c *call, e *messages.NewEvent) *rpc.Status {
 		size, limit = core.EventSize(e), cmp.Or(rules.MaxAppendSize, math.MaxInt)
 	}
 
-	switch d.data += size; {
+	switch d.dataBytes += size; {
 	case rules.MaxAppendEventSize > 0 && size > rules.MaxAppendEventSize:
 		return d.eventTooLarge(e.ID.String(), size, rules.MaxAppendEventSize)
-	case d.data > limit:
+	case d.dataBytes > limit:
 		return d.appendTooLarge(limit)
 	case d.size > maxDraftSize:
 		return d.appendTooLarge(maxDraftSize)
@@ -144,25 +144,25 @@ func (d *draft) checkSize(c *call, e *messages.NewEvent) *rpc.Status {
 	return nil
 }
 
-// keep copies b into the request's own buffer and returns the copy.
-func (d *draft) keep(b []byte) []byte {
+// copyToBody copies b into the request's own buffer and returns the copy.
+func (d *draft) copyToBody(b []byte) []byte {
 	r := d.request
 	r.Body = append(r.Body, b...)
 	return r.Body[len(r.Body)-len(b):]
 }
 
-// count reserves the append's memory in the server-wide budget, and waits if the budget is exhausted. From then on, the
-// call is aborted if its client stalls while other requests need the memory.
-func (d *draft) count(c *call) *rpc.Status {
+// reserveMemory reserves the append's memory in the server-wide budget, and waits if the budget is exhausted. From then
+// on, the call is aborted if its client stalls while other requests need the memory.
+func (d *draft) reserveMemory(c *call) *rpc.Status {
 	if d.transfer != nil {
-		if d.transfer.Advance(); d.size <= d.counted {
+		if d.transfer.Advance(); d.size <= d.reserved {
 			return nil
 		}
 	}
 
-	d.counted = max(d.size+d.size/4, held.Block)
-	larger, ok := c.Memory.BeginWithin(c.ctx.Done(), int64(d.counted), func() {
-		_, _ = c.control.SetReadDeadline(past), c.control.SetWriteDeadline(past) // the call may be blocked on either
+	d.reserved = max(d.size+d.size/4, held.Block)
+	larger, ok := c.Memory.BeginWithin(c.ctx.Done(), int64(d.reserved), func() {
+		_, _ = c.control.SetReadDeadline(expiredDeadline), c.control.SetWriteDeadline(expiredDeadline) // the call may be blocked on either
 	})
 	d.transfer.End()
 	if d.transfer = larger; !ok {
@@ -180,7 +180,7 @@ func (d *draft) discard(c *call) {
 	}
 }
 
-// submit hands the write to the node to be stored. When the result arrives, requester must pass it to d.answered.
+// submit hands the write to the node to be stored. When the result arrives, requester must pass it to d.setOutcome.
 func (d *draft) submit(c *call, requester core.Requester) {
 	if d.transfer != nil {
 		d.transfer.Received()
@@ -190,8 +190,8 @@ func (d *draft) submit(c *call, requester core.Requester) {
 	c.Node.Submit(r)
 }
 
-// answered records the result of the write and releases its reserved memory. It runs on the node's writer goroutine.
-func (d *draft) answered(outcome *core.Outcome) {
+// setOutcome records the result of the write and releases its reserved memory. It runs on the node's writer goroutine.
+func (d *draft) setOutcome(outcome *core.Outcome) {
 	d.outcome = *outcome
 	d.transfer.End()
 }
@@ -202,9 +202,9 @@ func (d *draft) written() rpc.Written {
 	return rpc.Written{Last: a.Last, Commit: a.Commit, Prepare: a.Prepare}
 }
 
-// takesWrites returns an error if the client must send its writes to another node. A follower accepts writes and
+// checkAcceptsWrites returns an error if the client must send its writes to another node. A follower accepts writes and
 // forwards them, unless the client requires the leader. A read-only replica never accepts them.
-func (c *call) takesWrites(requiresLeader bool) error {
+func (c *call) checkAcceptsWrites(requiresLeader bool) error {
 	if state, _ := c.Host.Role(); requiresLeader || state == quorum.ReadOnlyReplica {
 		return c.leaderOnly()
 	}

@@ -24,7 +24,7 @@ const eventOverhead = 160
 // and retry. at is the log position of the link if there is one, and otherwise of the event.
 func (w *eventWriter) add(e *core.Resolved, at store.Position, retries int32) (added bool, err error) {
 	c := w.call
-	if !c.room(len(e.Event) + len(e.Link) + 2*eventOverhead) {
+	if !c.hasCapacity(len(e.Event) + len(e.Link) + 2*eventOverhead) {
 		return false, nil
 	}
 

@@ -37,9 +37,9 @@ type groupConsumer struct {
 	name groupName
 	wake chan struct{} // signaled when a message is queued or the call must end; never closed, and senders never block
 
-	mu      sync.Mutex
-	waiting []groups.Taken
-	ended   error // the error that ends the call once the queued messages have been sent
+	mu     sync.Mutex
+	queued []groups.Taken
+	err    error // the error that ends the call once the queued messages have been sent
 }
 
 // consumeGroup handles the Read method of persistent subscriptions. It sends the group's messages to the client and
@@ -64,10 +64,10 @@ func (c *call) consumeGroup() error {
 		return err
 	}
 
-	c.receiveBeside(func() error {
+	c.receiveInBackground(func() error {
 		// io.EOF only means that the client has stopped sending. It still receives messages.
 		if err := c.receiveAcks([]byte(key), messages.ID(consumer.ID)); !errors.Is(err, io.EOF) {
-			consumer.end(err)
+			consumer.fail(err)
 		}
 		return nil
 	})
@@ -77,11 +77,11 @@ func (c *call) consumeGroup() error {
 // joinGroup validates a client's request to consume a group, and connects the client as a new consumer.
 func (c *call) joinGroup(o *rpcpb.GroupRead_Options) (*groupConsumer, error) {
 	n, err := groupNameOf(o)
-	known := c.user != nil || c.Node.Dialect.Generation < core.Generation20
+	mayConsume := c.user != nil || c.Node.Dialect.Generation < core.Generation20
 	switch {
 	case err != nil:
 		return nil, err
-	case !known || !c.Node.Access.Allowed(c.user, n.stream, access.Read):
+	case !mayConsume || !c.Node.Access.Allowed(c.user, n.stream, access.Read):
 		return nil, errDenied
 	case o.GetIds() == nil:
 		return nil, invalidRequest("The request has no uuid_option.")
@@ -94,7 +94,7 @@ func (c *call) joinGroup(o *rpcpb.GroupRead_Options) (*groupConsumer, error) {
 
 	consumer := &groupConsumer{name: n, wake: make(chan struct{}, 1)}
 	consumer.Member = groupservice.Member{Session: consumer, Consumer: groups.Consumer{
-		ID: groups.ID(uuid.New()), Name: cutText(c.request.Header.Get("Connection-Name"), maxConsumerName), GRPC: true,
+		ID: groups.ID(uuid.New()), Name: truncateUTF8(c.request.Header.Get("Connection-Name"), maxConsumerName), GRPC: true,
 		Window: int(o.GetWindow()), Receiver: consumer,
 	}}
 	if c.user != nil {
@@ -114,14 +114,14 @@ func (c *call) joinGroup(o *rpcpb.GroupRead_Options) (*groupConsumer, error) {
 	}
 }
 
-// cutText truncates text to at most limit bytes and removes any invalid UTF-8.
-func cutText(text string, limit int) string {
+// truncateUTF8 truncates text to at most limit bytes and removes any invalid UTF-8.
+func truncateUTF8(text string, limit int) string {
 	return strings.ToValidUTF8(text[:min(len(text), limit)], "")
 }
 
 // receiveAcks forwards the client's acks and nacks to the group until reading a request fails. It ignores any other
 // request, and any nack with an unknown action.
-func (c *call) receiveAcks(key []byte, of messages.ID) error {
+func (c *call) receiveAcks(key []byte, consumerID messages.ID) error {
 	parse := func(all []*rpcpb.UUID) []uuid.UUID {
 		ids := make([]uuid.UUID, len(all))
 		for i, id := range all {
@@ -139,9 +139,9 @@ func (c *call) receiveAcks(key []byte, of messages.ID) error {
 		nack := m.GetNack()
 		switch action := groups.Action(nack.GetAction()); {
 		case m.GetAck() != nil:
-			c.Groups.Ack(key, of, parse(m.GetAck().GetIds()))
+			c.Groups.Ack(key, consumerID, parse(m.GetAck().GetIds()))
 		case nack != nil && action >= groups.Unknown && action <= groups.Stop:
-			c.Groups.Nak(key, of, parse(nack.GetIds()), action, cutText(nack.GetReason(), maxNackReason))
+			c.Groups.Nak(key, consumerID, parse(nack.GetIds()), action, truncateUTF8(nack.GetReason(), maxNackReason))
 		}
 	}
 }
@@ -152,12 +152,12 @@ func (consumer *groupConsumer) Deliver(e *groups.Event, retries int) {
 	defer consumer.mu.Unlock()
 
 	switch {
-	case consumer.ended != nil: // drop the message; the group retries it once this consumer has left
-	case len(consumer.waiting)-maxUnread >= min(consumer.Window, groups.MaxInFlight):
-		consumer.waiting, consumer.ended = nil, errSlowConsumer
+	case consumer.err != nil: // drop the message; the group retries it once this consumer has left
+	case len(consumer.queued)-maxUnread >= min(consumer.Window, groups.MaxInFlight):
+		consumer.queued, consumer.err = nil, errSlowConsumer
 		consumer.UnsubscribeLater() // the call's goroutine cannot unsubscribe, because it is blocked on the client
 	default:
-		consumer.waiting = append(consumer.waiting, groups.Taken{Event: *e, Retries: retries})
+		consumer.queued = append(consumer.queued, groups.Taken{Event: *e, Retries: retries})
 	}
 	core.Signal(consumer.wake)
 }
@@ -165,18 +165,18 @@ func (consumer *groupConsumer) Deliver(e *groups.Event, retries int) {
 // Drop implements groups.Receiver.
 func (consumer *groupConsumer) Drop() {
 	if err := consumer.FilterError(); err != nil {
-		consumer.end(filterFailed(err))
+		consumer.fail(filterFailed(err))
 	}
 	consumer.Dropped()
-	consumer.end(consumer.name.status(rpc.Canceled, "persistent-subscription-dropped", "Subscription group %s on stream %s was dropped."))
+	consumer.fail(consumer.name.status(rpc.Canceled, "persistent-subscription-dropped", "Subscription group %s on stream %s was dropped."))
 }
 
-// end makes the call fail with err once the queued messages have been sent. Only the first error is kept.
-func (consumer *groupConsumer) end(err error) {
+// fail makes the call fail with err once the queued messages have been sent. Only the first error is kept.
+func (consumer *groupConsumer) fail(err error) {
 	consumer.mu.Lock()
 	defer consumer.mu.Unlock()
-	if consumer.ended == nil {
-		consumer.ended = err
+	if consumer.err == nil {
+		consumer.err = err
 	}
 	core.Signal(consumer.wake)
 }
@@ -185,8 +185,8 @@ func (consumer *groupConsumer) end(err error) {
 func (consumer *groupConsumer) send(w *eventWriter) error {
 	for {
 		consumer.mu.Lock()
-		taken, ended := consumer.waiting, consumer.ended
-		consumer.waiting = nil
+		taken, ended := consumer.queued, consumer.err
+		consumer.queued = nil
 		consumer.mu.Unlock()
 
 		for i := range taken {

@@ -72,12 +72,12 @@ func (c *call) describeGroup(g *groups.Stats) *rpcpb.GroupInfo {
 	}
 
 	for i := range g.Consumers {
-		one := &g.Consumers[i]
+		stats := &g.Consumers[i]
 		consumer := &rpcpb.GroupInfo_Consumer{
-			From: one.From, User: cmp.Or(one.User, "anonymous"), Name: cmp.Or(one.Name, "<unknown>"),
-			PerSecond: int32(one.PerSecond), Total: one.Total, SinceLast: one.SinceLast, Free: int32(one.Free), InFlight: int32(one.InFlight),
+			From: stats.From, User: cmp.Or(stats.User, "anonymous"), Name: cmp.Or(stats.Name, "<unknown>"),
+			PerSecond: int32(stats.PerSecond), Total: stats.Total, SinceLast: stats.SinceLast, Free: int32(stats.Free), InFlight: int32(stats.InFlight),
 		}
-		for _, m := range one.Measured {
+		for _, m := range stats.Measured {
 			consumer.Measured = append(consumer.Measured, &rpcpb.GroupInfo_Measurement{Key: m.Key, Value: int64(m.Value)})
 		}
 		info.Consumers = append(info.Consumers, consumer)

@@ -19,7 +19,7 @@ func (s *Server) groupMethods() []method {
 		{name: "Create", serve: unary((*call).createGroup)},
 		{name: "Update", serve: unary((*call).updateGroup)},
 		{name: "Delete", serve: unary((*call).deleteGroup)},
-		{name: "Read", serve: (*call).consumeGroup, twoWay: true},
+		{name: "Read", serve: (*call).consumeGroup, bidirectional: true},
 		{name: "GetInfo", serve: unary((*call).groupInfo)},
 		{name: "ReplayParked", serve: unary((*call).replayParked)},
 		{name: "List", serve: unary((*call).listGroups)},
@@ -101,11 +101,11 @@ func (c *call) runsGroups() error {
 
 // changeGroup starts an asynchronous change to a group, such as its creation, and waits for the result.
 func (c *call) changeGroup(n groupName, change func(groupservice.Done)) (*rpcpb.Empty, error) {
-	known := make(chan error, 1) // buffered, so that the callback never blocks the node's writer
-	change(func(result groupservice.Result, reason string) { known <- n.failure(result, reason) })
+	finished := make(chan error, 1) // buffered, so that the callback never blocks the node's writer
+	change(func(result groupservice.Result, reason string) { finished <- n.failure(result, reason) })
 
 	select {
-	case err := <-known:
+	case err := <-finished:
 		return &rpcpb.Empty{}, err
 	case <-c.Node.RepliesEnded():
 		return nil, errShuttingDown

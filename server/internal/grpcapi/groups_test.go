@@ -223,7 +223,7 @@ func TestAnOrdinaryUserSeesAndConsumesGroupsOnStreams(t *testing.T) {
 	})
 }
 
-func TestGroupRequestsThatAreRefused(t *testing.T) {
+func TestGroupRequestsThatAreRejected(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		g := startGroupTest(t, server.Config{})

@@ -12,8 +12,8 @@ import (
 	"github.com/goeventstore/eventstore/server/internal/store"
 )
 
-// indexPage is the number of index entries that we read at a time. It matches KurrentDB's page size.
-const indexPage = 2000
+// indexPageSize is the number of index entries that we read at a time. It matches KurrentDB's page size.
+const indexPageSize = 2000
 
 var (
 	errIndexNotAlone = rpc.NewStatus(rpc.InvalidArgument,
@@ -32,7 +32,7 @@ func (s *Server) HoldIndexes() (release func()) {
 
 // namesIndex reports whether the request asks for a secondary index. A client does so by passing the index name as a
 // stream prefix in its filter.
-func (r *reading) namesIndex() bool {
+func (r *readCall) namesIndex() bool {
 	streams := r.options.GetFilter().GetStreams()
 	isIndex := func(prefix string) bool { return strings.HasPrefix(prefix, indexes.Prefix) }
 	return r.kurrent() && streams.GetRegexp() == "" && slices.ContainsFunc(streams.GetPrefixes(), isIndex)
@@ -40,7 +40,7 @@ func (r *reading) namesIndex() bool {
 
 // serveIndex serves a read of, or a subscription to, a secondary index. Any node may answer, not just the leader. The
 // filter's window is ignored.
-func (r *reading) serveIndex() error {
+func (r *readCall) serveIndex() error {
 	prefixes, from := r.options.GetFilter().GetStreams().GetPrefixes(), r.startPosition()
 	name := prefixes[0]
 	switch {
@@ -51,7 +51,7 @@ func (r *reading) serveIndex() error {
 	case r.Node.Dialect.NoIndexes || !indexes.Exists(name):
 		return rpc.NewStatus(rpc.NotFound, "Index '"+name+"' not found.", exception, "index-not-found", "index-name", name)
 	case r.options.GetSubscribe() != nil:
-		return r.subscribe(&indexCursor{reading: r, name: name})
+		return r.subscribe(&indexCursor{readCall: r, name: name})
 	case from.Commit >= 0:
 		return r.readIndex(name, from.Prepare)
 	case r.options.GetBackward():
@@ -62,11 +62,11 @@ func (r *reading) serveIndex() error {
 
 // readIndex sends the events of a secondary index, starting at the prepare position from. An event at exactly that
 // position is included, even when reading backward.
-func (r *reading) readIndex(name string, from int64) error {
+func (r *readCall) readIndex(name string, from int64) error {
 	left, backward := r.options.GetCount(), r.options.GetBackward()
-	limit := int(min(left, indexPage))
-	take := func(e *store.Record) bool {
-		if left == 0 || !r.take(e) {
+	limit := int(min(left, indexPageSize))
+	visit := func(e *store.Record) bool {
+		if left == 0 || !r.addEvent(e) {
 			return false
 		}
 		left--
@@ -85,7 +85,7 @@ func (r *reading) readIndex(name string, from int64) error {
 		}
 
 		for len(page) > 0 {
-			page, err = r.indexes.Walk(page, backward, take)
+			page, err = r.indexes.Walk(page, backward, visit)
 			if err = cmp.Or(err, r.failed); err != nil || left == 0 || len(page) == 0 && !more {
 				return err
 			}
@@ -99,29 +99,29 @@ func (r *reading) readIndex(name string, from int64) error {
 
 // indexCursor tracks a subscription to a secondary index. Such a subscription gets no checkpoints.
 type indexCursor struct {
-	*reading
-	name      string
-	confirmed int64            // the last commit position in any index when the subscription started, or -1
-	mark      store.Position   // the start position, or the last event sent or skipped; endOfAll if there is none
-	page      []store.Position // the positions of the events to send next
-	next      int64            // the prepare position at which the next catch-up page starts
-	more      bool             // the index may have another page of events
+	*readCall
+	name        string
+	lastAtStart int64            // the last commit position in any index when the subscription started, or -1
+	position    store.Position   // the start position, or the last event sent or skipped; endOfAll if there is none
+	page        []store.Position // the positions of the events to send next
+	next        int64            // the prepare position at which the next catch-up page starts
+	more        bool             // the index may have another page of events
 }
 
 // begin moves the cursor to the requested start position. A subscription "from the end" starts after the last indexed
 // event, which may be far behind the end of the log.
 func (s *indexCursor) begin() (err error) {
-	s.confirmed, err = s.indexes.Last(s.ctx)
-	end := store.Position{Commit: s.confirmed, Prepare: s.confirmed}
+	s.lastAtStart, err = s.indexes.Last(s.ctx)
+	end := store.Position{Commit: s.lastAtStart, Prepare: s.lastAtStart}
 
-	switch s.mark = s.startPosition(); {
+	switch s.position = s.startPosition(); {
 	case s.options.GetAll().GetStart() != nil:
-		s.mark = endOfAll
-	case s.mark == endOfAll:
-		s.mark = end
+		s.position = endOfAll
+	case s.position == endOfAll:
+		s.position = end
 	}
 
-	s.next, s.more = s.mark.Prepare+1, s.mark.Before(end)
+	s.next, s.more = s.position.Prepare+1, s.position.Before(end)
 	return err
 }
 
@@ -141,11 +141,11 @@ func (s *indexCursor) step() (err error) {
 	}
 
 	notice := &rpcpb.ReadReply_CaughtUp{}
-	if s.mark != endOfAll {
-		notice.Position = &rpcpb.Position{Commit: uint64(s.mark.Commit), Prepare: uint64(s.mark.Prepare)}
+	if s.position != endOfAll {
+		notice.Position = &rpcpb.Position{Commit: uint64(s.position.Commit), Prepare: uint64(s.position.Prepare)}
 	}
 	s.stopped = true // look for live events at once, without waiting for a commit
-	return s.catchUp(notice)
+	return s.sendCaughtUp(notice)
 }
 
 // nextPage looks up the positions of the next events to send. Like KurrentDB, it finds events by prepare position while
@@ -153,18 +153,18 @@ func (s *indexCursor) step() (err error) {
 func (s *indexCursor) nextPage() (err error) {
 	switch {
 	case s.live:
-		s.page, err = s.indexes.After(s.ctx, s.name, s.mark, indexPage)
-		if s.more = len(s.page) == indexPage; len(s.page) > 0 {
-			s.mark = s.page[len(s.page)-1]
+		s.page, err = s.indexes.After(s.ctx, s.name, s.position, indexPageSize)
+		if s.more = len(s.page) == indexPageSize; len(s.page) > 0 {
+			s.position = s.page[len(s.page)-1]
 		}
-		s.page = slices.DeleteFunc(s.page, func(p store.Position) bool { return p.Prepare <= s.confirmed })
+		s.page = slices.DeleteFunc(s.page, func(p store.Position) bool { return p.Prepare <= s.lastAtStart })
 	case s.more:
-		s.page, err = s.indexes.Page(s.ctx, s.name, s.next, false, indexPage)
-		s.more = len(s.page) >= indexPage
+		s.page, err = s.indexes.Page(s.ctx, s.name, s.next, false, indexPageSize)
+		s.more = len(s.page) >= indexPageSize
 		if s.more {
 			s.next = s.page[len(s.page)-1].Prepare + 1
 		}
-		s.page = slices.DeleteFunc(s.page, func(p store.Position) bool { return !s.mark.Before(p) })
+		s.page = slices.DeleteFunc(s.page, func(p store.Position) bool { return !s.position.Before(p) })
 	}
 	return err
 }
@@ -173,14 +173,14 @@ func (s *indexCursor) nextPage() (err error) {
 func (s *indexCursor) visit(e *store.Record) bool {
 	switch {
 	case s.live:
-		return s.take(e)
-	case !s.mark.Before(e.Position()):
+		return s.addEvent(e)
+	case !s.position.Before(e.Position()):
 		// Catch-up pages are sorted by prepare position, so an event of a transaction that committed later may have
 		// been sent already. Skip this event rather than move backward in the log.
 		return true
-	case !s.take(e):
+	case !s.addEvent(e):
 		return false
 	}
-	s.mark = e.Position()
+	s.position = e.Position()
 	return true
 }

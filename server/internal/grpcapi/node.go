@@ -26,7 +26,7 @@ func (c *call) supportedMethods(*rpcpb.Empty) (*rpcpb.Features, error) {
 	}
 
 	for i := range c.methods {
-		if m := &c.methods[i]; !m.refuses {
+		if m := &c.methods[i]; !m.unsupported {
 			reply.Methods = append(reply.Methods, &rpcpb.Features_Method{
 				Name: strings.ToLower(m.name), Service: strings.ToLower(m.service), Features: m.features,
 			})

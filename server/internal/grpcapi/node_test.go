@@ -209,7 +209,7 @@ func TestOperationsOfASingleNode(t *testing.T) {
 	})
 }
 
-func TestAClusterRefusesWhatItCannotDo(t *testing.T) {
+func TestAClusterRejectsWhatItCannotDo(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		_, nodes := startNodes(t, server.Config{})

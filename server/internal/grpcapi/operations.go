@@ -7,31 +7,31 @@ import (
 )
 
 func (s *Server) operationMethods() []method {
-	of := func(name string, works bool, serve func(*call) error) method {
-		return method{service: "event_store.client.operations.Operations", name: name, serve: onlyFor((*access.User).IsOperator, serve), refuses: !works}
+	newMethod := func(name string, supported bool, serve func(*call) error) method {
+		return method{service: "event_store.client.operations.Operations", name: name, serve: onlyFor((*access.User).IsOperator, serve), unsupported: !supported}
 	}
 	plain := func(do func(*call) error) func(*call) error {
 		return unary(func(c *call, _ *rpcpb.Empty) (*rpcpb.Empty, error) { return &rpcpb.Empty{}, do(c) })
 	}
 
-	alone := !s.Host.InCluster()
+	singleNode := !s.Host.InCluster()
 	return []method{
-		of("StartScavenge", alone, unary((*call).startScavenge)),
-		of("StopScavenge", false, unary((*call).stopScavenge)),
-		of("Shutdown", true, plain(func(c *call) error {
+		newMethod("StartScavenge", singleNode, unary((*call).startScavenge)),
+		newMethod("StopScavenge", false, unary((*call).stopScavenge)),
+		newMethod("Shutdown", true, plain(func(c *call) error {
 			c.Host.ShutDown()() // the server closes after a short delay, so the reply is still sent
 			return nil
 		})),
-		of("MergeIndexes", true, plain(func(*call) error { return nil })), // the store has no index files to merge
-		of("ResignNode", true, plain(func(c *call) error {
+		newMethod("MergeIndexes", true, plain(func(*call) error { return nil })), // the store has no index files
+		newMethod("ResignNode", true, plain(func(c *call) error {
 			c.Host.Resign()
 			return nil
 		})),
-		of("SetNodePriority", true, unary(func(c *call, m *rpcpb.PriorityRequest) (*rpcpb.Empty, error) {
+		newMethod("SetNodePriority", true, unary(func(c *call, m *rpcpb.PriorityRequest) (*rpcpb.Empty, error) {
 			c.Host.SetPriority(int(m.GetPriority()))
 			return &rpcpb.Empty{}, nil
 		})),
-		of("RestartPersistentSubscriptions", true, plain(func(c *call) error {
+		newMethod("RestartPersistentSubscriptions", true, plain(func(c *call) error {
 			if err := c.leaderOnly(); err != nil { // only the leader runs persistent subscriptions
 				return err
 			}
@@ -49,11 +49,11 @@ func (c *call) startScavenge(m *rpcpb.ScavengeRequest) (*rpcpb.ScavengeReply, er
 		return nil, rpc.NewStatus(rpc.Unimplemented, "An embedded cluster does not support scavenging.")
 	}
 
-	id, begun, err := c.Node.BeginScavenge(c.user)
+	id, started, err := c.Node.BeginScavenge(c.user)
 	switch {
 	case err != nil:
 		return nil, rpc.NewStatus(rpc.Unavailable, "The scavenge did not start: "+err.Error())
-	case !begun:
+	case !started:
 		return &rpcpb.ScavengeReply{Id: id, Result: rpcpb.ScavengeReply_InProgress}, nil
 	}
 	return &rpcpb.ScavengeReply{Id: id}, nil

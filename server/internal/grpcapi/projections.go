@@ -21,14 +21,14 @@ var (
 )
 
 func (s *Server) projectionMethods() []method {
-	of := func(name string, right func(*access.User) bool, serve func(*call) error) method {
+	newMethod := func(name string, right func(*access.User) bool, serve func(*call) error) method {
 		if s.Projections == nil {
 			serve = func(*call) error { return errNoProjections }
 		}
-		return method{service: "event_store.client.projections.Projections", name: name, serve: onlyFor(right, serve), refuses: s.Projections == nil}
+		return method{service: "event_store.client.projections.Projections", name: name, serve: onlyFor(right, serve), unsupported: s.Projections == nil}
 	}
 	unlisted := func(m method) method {
-		m.refuses = true
+		m.unsupported = true
 		return m
 	}
 
@@ -38,23 +38,23 @@ func (s *Server) projectionMethods() []method {
 		}
 		return nil, errFixedProjection
 	})
-	turn := func(on bool) func(*call) error {
+	setEnabled := func(on bool) func(*call) error {
 		return unary(func(c *call, m *rpcpb.NamedRequest) (*rpcpb.Empty, error) {
 			return &rpcpb.Empty{}, c.switchProjection(m, on)
 		})
 	}
 
 	return []method{
-		unlisted(of("Create", anyLogin, func(*call) error { return errNoScripts })),
-		unlisted(of("Update", anyLogin, fixed)),
-		unlisted(of("Delete", (*access.User).IsOperator, fixed)),
-		of("Reset", anyLogin, unary((*call).resetProjection)),
-		of("Statistics", anyLogin, (*call).projectionStats),
-		of("Disable", anyLogin, turn(false)),
-		of("Enable", anyLogin, turn(true)),
-		of("State", anyLogin, unary((*call).projectionValue)),
-		of("Result", anyLogin, unary((*call).projectionValue)),
-		of("RestartSubsystem", (*access.User).IsOperator, unary(func(*call, *rpcpb.Empty) (*rpcpb.Empty, error) {
+		unlisted(newMethod("Create", anyLogin, func(*call) error { return errNoScripts })),
+		unlisted(newMethod("Update", anyLogin, fixed)),
+		unlisted(newMethod("Delete", (*access.User).IsOperator, fixed)),
+		newMethod("Reset", anyLogin, unary((*call).resetProjection)),
+		newMethod("Statistics", anyLogin, (*call).projectionStats),
+		newMethod("Disable", anyLogin, setEnabled(false)),
+		newMethod("Enable", anyLogin, setEnabled(true)),
+		newMethod("State", anyLogin, unary((*call).projectionValue)),
+		newMethod("Result", anyLogin, unary((*call).projectionValue)),
+		newMethod("RestartSubsystem", (*access.User).IsOperator, unary(func(*call, *rpcpb.Empty) (*rpcpb.Empty, error) {
 			s.Projections.Restart()
 			return &rpcpb.Empty{}, nil
 		})),

@@ -13,11 +13,11 @@ import (
 	"github.com/goeventstore/eventstore/server/internal/store"
 )
 
-// reading holds the state of a Read call, which is either a plain read or a subscription.
+// readCall holds the state of a Read call, which is either a plain read or a subscription.
 //
 // The call works in steps. Each step reads events until the send buffer is full, and then the buffer is sent. Between
 // steps the call only has to remember its position, so a slow client costs the server little.
-type reading struct {
+type readCall struct {
 	*call
 	options *rpcpb.ReadRequest_Options
 	stream  string // empty when reading $all
@@ -29,12 +29,13 @@ type reading struct {
 	failed  error       // the error that stopped the current step, if any
 }
 
-// maxStep is the most records that a read examines in one go. Without this limit, a long scan would not notice that its
-// call was canceled.
-const maxStep = 4096
+// maxStepRecords is the most records that a read examines in one go. Without this limit, a long scan would not notice
+// that its call was canceled.
+const maxStepRecords = 4096
 
-// realPage is the number of events that a real server reads at a time. We use it where clients can see the difference.
-const realPage = 32
+// realServerPageSize is the number of events that a real server reads at a time. We use it where clients can see the
+// difference.
+const realServerPageSize = 32
 
 // readOrSubscribe handles the Read method, which serves both reads and subscriptions.
 func (c *call) readOrSubscribe() error {
@@ -47,7 +48,7 @@ func (c *call) readOrSubscribe() error {
 		return err
 	}
 
-	r := &reading{
+	r := &readCall{
 		call: c, options: o, stream: dotnet.DecodeUTF8(string(o.GetStream().GetName().GetName())),
 		events: eventWriter{call: c, textIDs: o.GetIds().GetText() != nil},
 	}
@@ -68,9 +69,9 @@ func (c *call) readOrSubscribe() error {
 
 	switch {
 	case subscribe && r.stream == "":
-		return r.subscribe(&logCursor{reading: r})
+		return r.subscribe(&logCursor{readCall: r})
 	case subscribe:
-		return r.subscribe(&streamCursor{reading: r})
+		return r.subscribe(&streamCursor{readCall: r})
 	case r.stream == "":
 		return r.readAll()
 	}
@@ -96,7 +97,7 @@ func (c *call) checkRead(o *rpcpb.ReadRequest_Options) error {
 	case o.GetSource() == nil:
 		return rpc.NewStatus(rpc.InvalidArgument, "The request names neither a stream nor $all.")
 	case stream && len(o.GetStream().GetName().GetName()) == 0:
-		return c.refuseNoName(o.GetStream().GetName() != nil)
+		return c.noStreamNameError(o.GetStream().GetName() != nil)
 	case o.GetExtent() == nil, o.GetSelection() == nil, stream && filtered, subscribe && o.GetBackward():
 		return rpc.NewStatus(rpc.InvalidArgument, fmt.Sprintf("The combination of (%s, %s, %s, %s) is invalid.",
 			name(true, stream, "Stream", "All"), name(o.GetExtent() != nil, subscribe, "Subscription", "Count"),
@@ -111,7 +112,7 @@ func (c *call) checkRead(o *rpcpb.ReadRequest_Options) error {
 
 // beginStep takes a fresh snapshot of the log for the next batch of events. It checks the user's read permission each
 // time, because the permission can be revoked during a long call.
-func (r *reading) beginStep() error {
+func (r *readCall) beginStep() error {
 	r.reader, r.stopped = r.Node.GRPCReader(r.user), false
 	if !r.Node.Access.Allowed(r.user, cmp.Or(r.stream, access.AllStreams), access.Read) {
 		return errDenied
@@ -121,13 +122,13 @@ func (r *reading) beginStep() error {
 
 // nextStep sends the buffered replies and prepares to read more events. If a subscription has run out of events, it
 // first waits for signal to announce a commit. A plain read passes a nil signal.
-func (r *reading) nextStep(signal <-chan struct{}) error {
+func (r *readCall) nextStep(signal <-chan struct{}) error {
 	if r.stopped || signal == nil {
 		if err := r.flush(); err != nil {
 			return err
 		}
 		select {
-		case <-r.ending:
+		case <-r.shuttingDown:
 			return errShuttingDown
 		default:
 		}
@@ -138,9 +139,9 @@ func (r *reading) nextStep(signal <-chan struct{}) error {
 	return r.beginStep()
 }
 
-// take adds an event to the send buffer. It returns false if the buffer is full or an error occurred, which it stores
-// in r.failed. After a full buffer, the caller must flush and resume at this event.
-func (r *reading) take(e *store.Record) bool {
+// addEvent adds an event to the send buffer. It returns false if the buffer is full or an error occurred, which it
+// stores in r.failed. After a full buffer, the caller must flush and resume at this event.
+func (r *readCall) addEvent(e *store.Record) bool {
 	out, allowed, err := r.reader.Deliverable(e, r.options.GetResolveLinks(), r.live)
 	added := false
 	switch {
@@ -156,7 +157,7 @@ func (r *reading) take(e *store.Record) bool {
 }
 
 // startNumber returns the event number at which the client wants to start, or -1 for the end of the stream.
-func (r *reading) startNumber() int64 {
+func (r *readCall) startNumber() int64 {
 	if r.options.GetStream().GetEnd() != nil {
 		return -1
 	}
@@ -164,17 +165,17 @@ func (r *reading) startNumber() int64 {
 }
 
 // readStream serves a read of a single stream.
-func (r *reading) readStream() error {
-	left, numbers := r.options.GetCount(), r.options.GetControl().GetCompatibility() >= 1
+func (r *readCall) readStream() error {
+	left, sendNumbers := r.options.GetCount(), r.options.GetControl().GetCompatibility() >= 1
 
 	// The first page is as large as on a real server, because its size decides whether the client is sent the stream's
 	// first event number.
-	m := messages.StreamRead{Stream: r.stream, From: r.startNumber(), Count: int32(min(left, realPage)), Backward: r.options.GetBackward()}
+	m := messages.StreamRead{Stream: r.stream, From: r.startNumber(), Count: int32(min(left, realServerPageSize)), Backward: r.options.GetBackward()}
 
 	var last int64 // the number of the last event that the store returned
 	found := false
-	take := func(e *store.Record) bool {
-		if last, found = e.Number, true; !r.take(e) {
+	visit := func(e *store.Record) bool {
+		if last, found = e.Number, true; !r.addEvent(e) {
 			return false
 		}
 		left--
@@ -182,21 +183,21 @@ func (r *reading) readStream() error {
 	}
 
 	for {
-		page := r.reader.WalkStreamPage(&m, take)
+		page := r.reader.WalkStreamPage(&m, visit)
 		switch {
 		case r.failed != nil:
 			return r.failed
 		case page.Result != messages.ReadStreamSuccess:
-			return r.refusePage(&page)
+			return r.reportPageFailure(&page)
 		}
 
-		if numbers && !found && !m.Backward && page.Next != m.From {
+		if sendNumbers && !found && !m.Backward && page.Next != m.From {
 			if err := r.queue(&rpcpb.ReadReply{Content: &rpcpb.ReadReply_FirstNumber{FirstNumber: uint64(page.Next)}}); err != nil {
 				return err
 			}
 		}
 
-		m.From, m.Count = page.Next, int32(min(left, maxStep))
+		m.From, m.Count = page.Next, int32(min(left, maxStepRecords))
 		switch {
 		case r.stopped:
 			m.From = last
@@ -204,7 +205,7 @@ func (r *reading) readStream() error {
 				return err
 			}
 		case left > 0 && !page.EndOfStream:
-		case numbers:
+		case sendNumbers:
 			return r.queue(&rpcpb.ReadReply{Content: &rpcpb.ReadReply_LastNumber{LastNumber: uint64(page.Last)}})
 		default:
 			return nil
@@ -212,9 +213,9 @@ func (r *reading) readStream() error {
 	}
 }
 
-// refusePage tells the client why a stream could not be read. A missing stream is reported in a normal reply, and every
-// other failure as an error.
-func (r *reading) refusePage(page *messages.StreamPage) error {
+// reportPageFailure tells the client why a stream could not be read. A missing stream is reported in a normal reply,
+// and every other failure as an error.
+func (r *readCall) reportPageFailure(page *messages.StreamPage) error {
 	switch page.Result {
 	case messages.ReadStreamNoStream:
 		stream := &rpcpb.NamedStream{Stream: &rpcpb.StreamName{Name: []byte(r.stream)}}

@@ -15,7 +15,7 @@ import (
 var endOfAll = store.Position{Commit: -1, Prepare: -1}
 
 // readAll serves a read of $all. With a filter, it keeps scanning until enough events match or the log ends.
-func (r *reading) readAll() error {
+func (r *readCall) readAll() error {
 	filter, _, err := readFilter(r.options.GetFilter())
 	if err != nil {
 		return err
@@ -34,8 +34,8 @@ func (r *reading) readAll() error {
 	}
 
 	visit := func(e *store.Record) bool {
-		if !r.Node.GRPCRules.HiddenFromAll(e.Stream) && r.picks(filter, e) {
-			if !r.take(e) {
+		if !r.Node.GRPCRules.HiddenFromAll(e.Stream) && r.matches(filter, e) {
+			if !r.addEvent(e) {
 				return false
 			}
 			left--
@@ -54,7 +54,7 @@ func (r *reading) readAll() error {
 }
 
 // startPosition returns the log position at which the client wants to start.
-func (r *reading) startPosition() store.Position {
+func (r *readCall) startPosition() store.Position {
 	all := r.options.GetAll()
 	if all.GetEnd() != nil {
 		return endOfAll
@@ -64,7 +64,7 @@ func (r *reading) startPosition() store.Position {
 
 // firstOfAll validates the requested start position, and returns the position of the first event that a read from there
 // would return.
-func (r *reading) firstOfAll() (at store.Position, found bool, err error) {
+func (r *readCall) firstOfAll() (at store.Position, found bool, err error) {
 	from := r.startPosition()
 	if from.Commit < from.Prepare {
 		return at, false, invalidRequest("The position %v is not valid: its commit position is before its prepare position.", from)
@@ -83,7 +83,7 @@ func (r *reading) firstOfAll() (at store.Position, found bool, err error) {
 
 // walkLog calls visit for the next batch of events in the log, and advances the cursor past each event for which visit
 // returns true. A forward read starts at the cursor, and a backward read just before it.
-func (r *reading) walkLog(cursor *store.Position, filter *core.Filter, visit func(*store.Record) bool) error {
+func (r *readCall) walkLog(cursor *store.Position, filter *core.Filter, visit func(*store.Record) bool) error {
 	log, backward := r.reader.LendingStore(), r.options.GetBackward()
 	walk := log.Log
 	if backward {
@@ -101,20 +101,20 @@ func (r *reading) walkLog(cursor *store.Position, filter *core.Filter, visit fun
 		}
 
 		records++
-		r.stopped = records == maxStep || filter.TurnIsOver()
+		r.stopped = records == maxStepRecords || filter.TurnIsOver()
 		return !r.stopped
 	})
 	return cmp.Or(err, r.failed)
 }
 
-// picks reports whether an event matches the filter. If evaluating the filter fails, it stores the error in r.failed
+// matches reports whether an event matches the filter. If evaluating the filter fails, it stores the error in r.failed
 // and returns false.
-func (r *reading) picks(filter *core.Filter, e *store.Record) bool {
-	picked, err := filter.Picks(e)
+func (r *readCall) matches(filter *core.Filter, e *store.Record) bool {
+	matched, err := filter.Picks(e)
 	if err != nil {
 		r.failed = filterFailed(err)
 	}
-	return picked
+	return matched
 }
 
 // filterFailed returns the status for a filter that could not be evaluated on an event. It uses the code
@@ -127,18 +127,18 @@ func filterFailed(err error) *rpc.Status {
 // checkpoint intervals are based. The filter is nil if m is nil.
 func readFilter(m *rpcpb.Filter) (filter *core.Filter, window uint64, err error) {
 	if window = uint64(m.GetMax()); m.GetDefaultWindow() != nil {
-		window = realPage
+		window = realServerPageSize
 	}
 
-	of, err := filterOf(m)
+	spec, err := filterOf(m)
 	switch {
-	case of == nil:
+	case spec == nil:
 		return nil, 0, err
 	case window == 0:
 		return nil, 0, rpc.NewStatus(rpc.InvalidArgument, "The filter needs a window of at least 1 event.")
 	}
 
-	if filter, err = core.CompileFilter(of); err != nil {
+	if filter, err = core.CompileFilter(spec); err != nil {
 		return nil, 0, invalidRequest("Cannot read $all: %v.", err)
 	}
 	return filter, window, nil

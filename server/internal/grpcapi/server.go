@@ -86,19 +86,19 @@ type Server struct {
 	indexes  *indexes.Set
 	calls    atomic.Int64 // the number of open calls
 
-	ending    chan struct{} // closed by EndCalls
-	endedOnce sync.Once
+	shuttingDown chan struct{} // closed by EndCalls
+	shutdownOnce sync.Once
 }
 
 // method describes one gRPC method: its handler, its limits and how its requests arrive.
 type method struct {
-	service, name string
-	serve         func(*call) error
-	features      []string // the optional features that GetSupportedMethods reports
-	refuses       bool     // the method always fails, so GetSupportedMethods omits it
-	twoWay        bool     // the client may keep sending requests, without the usual one-minute timeout
-	manyRequests  bool     // the client sends a series of requests before it reads the reply
-	limit         int64    // the maximum size of a request in bytes; 0 selects the default
+	service, name   string
+	serve           func(*call) error
+	features        []string // the optional features that GetSupportedMethods reports
+	unsupported     bool     // the method always fails, so GetSupportedMethods omits it
+	bidirectional   bool     // the client may keep sending requests, without the usual one-minute timeout
+	clientStreaming bool     // the client sends a series of requests before it reads the reply
+	limit           int64    // the maximum size of a request in bytes; 0 selects the default
 }
 
 // These limits apply to gRPC calls. Package httpapi limits the connections that carry them.
@@ -112,7 +112,7 @@ const (
 
 // New returns a server. The caller must arrange for the node to call Committed after each commit.
 func New(cfg *Config) *Server {
-	s := &Server{Config: *cfg, byPath: make(map[string]*method), indexes: indexes.New(cfg.Node.Store), ending: make(chan struct{})}
+	s := &Server{Config: *cfg, byPath: make(map[string]*method), indexes: indexes.New(cfg.Node.Store), shuttingDown: make(chan struct{})}
 	s.indexes.SkipsLike260 = cfg.Node.Dialect.Generation == core.Generation260
 
 	s.methods = slices.Concat(s.streamMethods(), s.severalMethods(), s.groupMethods(), s.nodeMethods())
@@ -127,7 +127,7 @@ func New(cfg *Config) *Server {
 func (s *Server) Committed(streams []string) { s.watchers.wake(streams) }
 
 // EndCalls makes waiting calls, such as subscriptions, fail with the status that the server is shutting down.
-func (s *Server) EndCalls() { s.endedOnce.Do(func() { close(s.ending) }) }
+func (s *Server) EndCalls() { s.shutdownOnce.Do(func() { close(s.shuttingDown) }) }
 
 // kurrent reports whether the server imitates KurrentDB 26.1.0 over gRPC, rather than EventStoreDB 23.10.6.
 func (s *Server) kurrent() bool { return s.Node.Dialect.Kurrent }
@@ -142,7 +142,7 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 
 	defer s.calls.Add(-1)
 	if s.calls.Add(1) > maxCalls {
-		c.end(rpc.NewStatus(rpc.ResourceExhausted, fmt.Sprintf("The server has reached its limit of %d open calls. Close some of them.", maxCalls)))
+		c.finish(rpc.NewStatus(rpc.ResourceExhausted, fmt.Sprintf("The server has reached its limit of %d open calls. Close some of them.", maxCalls)))
 		return
 	}
 
@@ -150,7 +150,7 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	err := c.serve()
 	c.skipRequests(err)
 	cancel()
-	c.end(err)
+	c.finish(err)
 }
 
 // serve authenticates the caller and runs the handler of the requested method.
@@ -169,7 +169,7 @@ func (c *call) serve() (err error) {
 	// Clear the HTTP server's timeouts, which would otherwise abort long-lived subscriptions. Setting a deadline fails
 	// only if the call is already over.
 	_ = c.control.SetWriteDeadline(time.Time{})
-	if c.method.twoWay {
+	if c.method.bidirectional {
 		_ = c.control.SetReadDeadline(time.Time{})
 	}
 

@@ -36,8 +36,8 @@ func (s *Server) severalMethods() []method {
 
 	const service, limit = "kurrentdb.protocol.v2.streams.StreamsService", maxSeveralBytes + 1<<20
 	methods := []method{
-		{service: service, name: "AppendSession", limit: limit, manyRequests: true, serve: severalMethod((*several).readSession, sessionConflict)},
-		{service: service, name: "AppendRecords", limit: limit, serve: severalMethod((*several).readRecords, failedChecks)},
+		{service: service, name: "AppendSession", limit: limit, clientStreaming: true, serve: severalMethod((*severalAppend).readSession, sessionConflict)},
+		{service: service, name: "AppendRecords", limit: limit, serve: severalMethod((*severalAppend).readRecords, failedChecks)},
 	}
 	if s.Node.Dialect.NoAppendRecords {
 		return methods[:1]
@@ -45,29 +45,29 @@ func (s *Server) severalMethods() []method {
 	return methods
 }
 
-// several builds an atomic multi-stream append from the client's requests. It checks the limits after decoding each
-// record, so a request cannot use much more memory than its own size.
-type several struct {
+// severalAppend builds an atomic multi-stream append from the client's requests. It checks the limits after decoding
+// each record, so a request cannot use much more memory than its own size.
+type severalAppend struct {
 	core.Several
 	call    *call
 	byName  map[string]int // maps each upper-cased stream name to its index in Parts
 	written []int          // indexes of the Parts that have events, ordered by their first event
 
-	size, names int
-	recordBytes int              // the bytes counted toward the MaxAppendSize setting so far
-	counted     int              // the number of bytes reserved in the server's memory budget
-	transfers   []*held.Transfer // the memory reservations made for this append
+	size, nameBytes int
+	recordBytes     int              // the bytes counted toward the MaxAppendSize setting so far
+	reserved        int              // the number of bytes reserved in the server's memory budget
+	transfers       []*held.Transfer // the memory reservations made for this append
 }
 
 // severalMethod builds the gRPC handler for a multi-stream append. read receives the client's requests, and conflict
 // builds the error if a stream is not in the expected state.
-func severalMethod(read func(*several) error, conflict func([]core.Part) error) func(*call) error {
+func severalMethod(read func(*severalAppend) error, conflict func([]core.Part) error) func(*call) error {
 	return func(c *call) error {
 		if state, leader := c.Host.Role(); state != quorum.Master {
 			return severalNotLeader(leader)
 		}
 
-		s := &several{call: c, byName: make(map[string]int)}
+		s := &severalAppend{call: c, byName: make(map[string]int)}
 		defer s.eachTransfer((*held.Transfer).End)
 		if err := read(s); err != nil {
 			return err
@@ -97,21 +97,21 @@ func severalMethod(read func(*several) error, conflict func([]core.Part) error) 
 		// Release the append's memory first, because a large reply may need it.
 		s.eachTransfer((*held.Transfer).End)
 		s.Parts = nil
-		c.forget()
+		c.releaseRequest()
 		return c.queue(reply)
 	}
 }
 
-func (s *several) eachTransfer(do func(*held.Transfer)) {
+func (s *severalAppend) eachTransfer(do func(*held.Transfer)) {
 	for _, t := range s.transfers {
 		do(t)
 	}
 }
 
 // readSession reads all requests of an AppendSession call. Each request has the records for one stream.
-func (s *several) readSession() error {
+func (s *severalAppend) readSession() error {
 	for {
-		b, err := s.call.next()
+		b, err := s.call.nextRequest()
 		switch {
 		case errors.Is(err, io.EOF) && len(s.Parts) == 0:
 			return errEmptySession
@@ -128,7 +128,7 @@ func (s *several) readSession() error {
 	}
 }
 
-func (s *several) addSessionPart(b []byte) error {
+func (s *severalAppend) addSessionPart(b []byte) error {
 	m, err := decodeSessionPart(b)
 	if err != nil {
 		return undecodable(err)
@@ -161,15 +161,15 @@ func (s *several) addSessionPart(b []byte) error {
 }
 
 // readRecords reads the single request of an AppendRecords call.
-func (s *several) readRecords() error {
-	b, err := s.call.next()
+func (s *severalAppend) readRecords() error {
+	b, err := s.call.nextRequest()
 	if errors.Is(err, io.EOF) {
 		return readFailure(err)
 	}
 	if err != nil {
 		return err
 	}
-	s.counted = len(b) // the events point into the request, whose memory is already accounted for
+	s.reserved = len(b) // the events point into the request, whose memory is already accounted for
 
 	// Add the consistency checks first, so that each check has the same index in s.Parts as in the request.
 	if err := eachField(b, 2, s.addCheck); err != nil {
@@ -191,7 +191,7 @@ func (s *several) readRecords() error {
 	return nil
 }
 
-func (s *several) addCheck(b []byte) error {
+func (s *severalAppend) addCheck(b []byte) error {
 	m, err := decodeCheck(b)
 	if err != nil {
 		return undecodable(err)
@@ -216,7 +216,7 @@ func (s *several) addCheck(b []byte) error {
 }
 
 // addNamedRecord decodes one record of an AppendRecords request, and adds it to the events for its stream.
-func (s *several) addNamedRecord(b []byte) error {
+func (s *severalAppend) addNamedRecord(b []byte) error {
 	r, err := decodeSeveralRecord(b)
 	if err != nil {
 		return undecodable(err)
@@ -244,16 +244,16 @@ func (s *several) addNamedRecord(b []byte) error {
 	return s.addRecord(i, &r)
 }
 
-func (s *several) addPart(stream string, expected int64) error {
+func (s *severalAppend) addPart(stream string, expected int64) error {
 	if len(s.Parts) == maxSeveralStreams {
 		return severalTooLarge("streams", len(s.Parts)+1, maxSeveralStreams)
 	}
 	s.byName[strings.ToUpper(stream)] = len(s.Parts)
 	s.Parts = append(s.Parts, core.Part{Append: messages.Append{Stream: stream, Expected: expected}})
-	return s.count(stream, 0)
+	return s.addSize(stream, 0)
 }
 
-func (s *several) addRecord(part int, r *severalRecord) error {
+func (s *severalAppend) addRecord(part int, r *severalRecord) error {
 	p := &s.Parts[part]
 	if len(p.Events) == 0 {
 		if !s.call.Node.Access.Allowed(s.call.user, p.Stream, access.Write) {
@@ -273,10 +273,10 @@ func (s *several) addRecord(part int, r *severalRecord) error {
 	if size := core.EventSize(&e); size > core.MaxEventSize {
 		return recordTooLarge(p.Stream, r.id, size, core.MaxEventSize)
 	}
-	if err := s.checkOptions(p.Stream, r); err != nil {
+	if err := s.checkSizeSettings(p.Stream, r); err != nil {
 		return err
 	}
-	if err := s.count(p.Stream, len(e.Type)+len(e.Data)+len(e.Metadata)); err != nil {
+	if err := s.addSize(p.Stream, len(e.Type)+len(e.Data)+len(e.Metadata)); err != nil {
 		return err
 	}
 
@@ -284,9 +284,9 @@ func (s *several) addRecord(part int, r *severalRecord) error {
 	return nil
 }
 
-// checkOptions adds a record's size to the running total, and enforces the MaxAppendEventSize and MaxAppendSize
+// checkSizeSettings adds a record's size to the running total, and enforces the MaxAppendEventSize and MaxAppendSize
 // settings.
-func (s *several) checkOptions(stream string, r *severalRecord) error {
+func (s *severalAppend) checkSizeSettings(stream string, r *severalRecord) error {
 	rules, size := s.call.Node.Dialect, r.size()
 	switch s.recordBytes += size; {
 	case rules.MaxAppendEventSize > 0 && size > rules.MaxAppendEventSize:
@@ -297,25 +297,25 @@ func (s *several) checkOptions(stream string, r *severalRecord) error {
 	return nil
 }
 
-// count adds a stream name and size more bytes to the append's totals, and fails if a limit is exceeded. For a large
+// addSize adds a stream name and size more bytes to the append's totals, and fails if a limit is exceeded. For a large
 // append it also reserves memory, and waits if none is available.
-func (s *several) count(stream string, size int) error {
-	s.size, s.names = s.size+len(stream)+size, s.names+len(stream)
+func (s *severalAppend) addSize(stream string, size int) error {
+	s.size, s.nameBytes = s.size+len(stream)+size, s.nameBytes+len(stream)
 	const overhead = 256 // the estimated extra memory for each event and each stream
-	missing := s.size + overhead*(len(s.Order)+len(s.Parts)) - s.counted
+	missing := s.size + overhead*(len(s.Order)+len(s.Parts)) - s.reserved
 
 	switch c := s.call; {
-	case s.names > maxSeveralNames:
-		return severalTooLarge("bytes in the stream names of its records and checks", s.names, maxSeveralNames)
+	case s.nameBytes > maxSeveralNames:
+		return severalTooLarge("bytes in the stream names of its records and checks", s.nameBytes, maxSeveralNames)
 	case s.size > maxSeveralBytes:
 		return severalTooLarge("bytes", s.size, maxSeveralBytes)
 	case missing > held.Block:
-		missing = max(missing, min(s.counted/2, 1<<20)) // reserve ahead, to keep the number of reservations small
-		t, ok := c.Memory.BeginWithin(c.ctx.Done(), int64(missing), func() { _ = c.control.SetReadDeadline(past) })
+		missing = max(missing, min(s.reserved/2, 1<<20)) // reserve ahead, to keep the number of reservations small
+		t, ok := c.Memory.BeginWithin(c.ctx.Done(), int64(missing), func() { _ = c.control.SetReadDeadline(expiredDeadline) })
 		if !ok {
 			return errNoMemory
 		}
-		s.transfers, s.counted = append(s.transfers, t), s.counted+missing
+		s.transfers, s.reserved = append(s.transfers, t), s.reserved+missing
 	}
 	return nil
 }

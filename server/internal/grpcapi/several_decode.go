@@ -67,12 +67,12 @@ func decodeCheck(b []byte) (*rpcpb.StreamState, error) {
 // severalRecord is one record of a multi-stream append, decoded except for its properties. Its slices point into the
 // request's buffer.
 type severalRecord struct {
-	id, stream string
-	hasID      bool
-	schema     *rpcpb.SeveralRecord_Schema
-	data       []byte
-	properties int    // the encoded size of the properties in bytes
-	encoded    []byte // the whole record as it was received
+	id, stream    string
+	hasID         bool
+	schema        *rpcpb.SeveralRecord_Schema
+	data          []byte
+	propertyBytes int    // the encoded size of the properties in bytes
+	encoded       []byte // the whole record as it was received
 }
 
 func decodeSeveralRecord(b []byte) (severalRecord, error) {
@@ -83,7 +83,7 @@ func decodeSeveralRecord(b []byte) (severalRecord, error) {
 		case 1<<3 | wire.Text:
 			r.id, r.hasID = textField(&f), true
 		case 2<<3 | wire.Text:
-			r.properties += 1 + protowire.SizeBytes(len(f.Bytes))
+			r.propertyBytes += 1 + protowire.SizeBytes(len(f.Bytes))
 		case 3<<3 | wire.Text:
 			r.schema = new(rpcpb.SeveralRecord_Schema)
 			f.Err = flatMessages.Unmarshal(f.Bytes, r.schema)
@@ -103,7 +103,7 @@ func (r *severalRecord) size() int {
 	}
 
 	// KurrentDB adds the schema ID and any non-JSON format to the properties before it measures them.
-	size := len(r.data) + r.properties + len(r.schema.GetName())
+	size := len(r.data) + r.propertyBytes + len(r.schema.GetName())
 	if format := r.schema.GetFormat(); format != rpcpb.SeveralRecord_Json {
 		size += property(schemaFormat, format.String())
 	}
@@ -116,7 +116,7 @@ func (r *severalRecord) size() int {
 // event validates the record and converts it to an event. The event shares its data with the record.
 func (r *severalRecord) event(d *core.Rules) (messages.NewEvent, error) {
 	name, format := r.schema.GetName(), r.schema.GetFormat()
-	e := messages.NewEvent{ID: severalID(r.id), Type: name, Data: r.data}
+	e := messages.NewEvent{ID: parseUUIDOrNil(r.id), Type: name, Data: r.data}
 	if format == rpcpb.SeveralRecord_Json {
 		e.ContentType = 1
 	}
@@ -128,16 +128,16 @@ func (r *severalRecord) event(d *core.Rules) (messages.NewEvent, error) {
 	wrong.addIf(format < 0 || format > rpcpb.SeveralRecord_Bytes, formatField, "Schema format must be one of Json, Protobuf or Bytes.")
 	wrong.addIf(name == "", "Schema.Name", "Schema name must not be empty")
 
-	allowed, isRefused := "unicode letters, digits", notInType
+	allowed, isInvalid := "unicode letters, digits", invalidInEventType
 	if d.Generation == core.Generation260 {
-		allowed, isRefused = "alphanumeric characters", func(c rune) bool { return c > unicode.MaxASCII || notInType(c) }
+		allowed, isInvalid = "alphanumeric characters", func(c rune) bool { return c > unicode.MaxASCII || invalidInEventType(c) }
 	}
-	if name == "" || strings.ContainsFunc(name, isRefused) {
+	if name == "" || strings.ContainsFunc(name, isInvalid) {
 		wrong.addIf(true, "Schema.Name",
 			"Schema name can only contain "+allowed+", underscores, dashes, periods, colons, and dollar signs. Attempted Value: "+shortened(name))
 	}
 
-	wrong.addIf(r.schema != nil && r.schema.Id != nil && severalID(r.schema.GetId()) == uuid.Nil, "Schema.Id", "Schema ID must be a valid and non-empty UUID.")
+	wrong.addIf(r.schema != nil && r.schema.Id != nil && parseUUIDOrNil(r.schema.GetId()) == uuid.Nil, "Schema.Id", "Schema ID must be a valid and non-empty UUID.")
 	if len(wrong) > 0 {
 		return e, wrong.status(nameSessionPart)
 	}
@@ -148,13 +148,13 @@ func (r *severalRecord) event(d *core.Rules) (messages.NewEvent, error) {
 	return e, cmp.Or(err, w.checkSize(0))
 }
 
-// notInType reports whether c is forbidden in an event type.
-func notInType(c rune) bool {
+// invalidInEventType reports whether c is forbidden in an event type.
+func invalidInEventType(c rune) bool {
 	return !unicode.IsLetter(c) && !unicode.IsNumber(c) && !strings.ContainsRune("_-.:$", c)
 }
 
-// severalID parses a UUID. It returns uuid.Nil if text is not a valid UUID.
-func severalID(text string) uuid.UUID {
+// parseUUIDOrNil parses a UUID. It returns uuid.Nil if text is not a valid UUID.
+func parseUUIDOrNil(text string) uuid.UUID {
 	id, err := uuid.Parse(text)
 	if err != nil {
 		return uuid.Nil

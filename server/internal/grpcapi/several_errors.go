@@ -29,19 +29,19 @@ const streamsErrors = "kurrentdb.protocol.v2.streams.errors."
 const nameSessionPart, nameRecords = "AppendRequest", "AppendRecordsRequest"
 
 var (
-	errEmptySession = reasoned(rpc.FailedPrecondition, streamsDomain, "APPEND_SESSION_NO_REQUESTS",
+	errEmptySession = statusWithReason(rpc.FailedPrecondition, streamsDomain, "APPEND_SESSION_NO_REQUESTS",
 		"Append session started, but no append requests were sent before ending the session.")
-	errSeveralTimeout = reasoned(rpc.DeadlineExceeded, serverDomain, "OPERATION_TIMEOUT",
+	errSeveralTimeout = statusWithReason(rpc.DeadlineExceeded, serverDomain, "OPERATION_TIMEOUT",
 		"The append was not confirmed. Either all of its records are stored or none. Retry it with the same record IDs.")
 )
 
-// reasoned returns a gRPC status that carries a machine-readable reason, in the form of a google.rpc.ErrorInfo.
-func reasoned(code rpc.Code, domain, reason, message string) *rpc.Status {
-	return detailed(rpc.NewStatus(code, message), "google.rpc.ErrorInfo", &rpcpb.ErrorReason{Reason: reason, Domain: domain})
+// statusWithReason returns a gRPC status that carries a machine-readable reason, in the form of a google.rpc.ErrorInfo.
+func statusWithReason(code rpc.Code, domain, reason, message string) *rpc.Status {
+	return withDetail(rpc.NewStatus(code, message), "google.rpc.ErrorInfo", &rpcpb.ErrorReason{Reason: reason, Domain: domain})
 }
 
-// detailed attaches an error detail to s and returns s. name is the detail's full protobuf type name in KurrentDB.
-func detailed(s *rpc.Status, name string, detail proto.Message) *rpc.Status {
+// withDetail attaches an error detail to s and returns s. name is the detail's full protobuf type name in KurrentDB.
+func withDetail(s *rpc.Status, name string, detail proto.Message) *rpc.Status {
 	encoded, _ := proto.Marshal(detail) // Marshal fails only if a string is not valid UTF-8
 	s.Details = append(s.Details, &rpcpb.Status_Detail{TypeUrl: "type.googleapis.com/" + name, Value: encoded})
 	return s
@@ -61,18 +61,18 @@ func shortened(text string) string {
 // tells the client to retry later.
 func severalNotLeader(leader *Address) error {
 	if leader == nil {
-		return reasoned(rpc.Unavailable, serverDomain, "SERVER_NOT_READY", "No leader is known. Retry later.")
+		return statusWithReason(rpc.Unavailable, serverDomain, "SERVER_NOT_READY", "No leader is known. Retry later.")
 	}
 
-	s := reasoned(rpc.FailedPrecondition, serverDomain, "NOT_LEADER_NODE",
+	s := statusWithReason(rpc.FailedPrecondition, serverDomain, "NOT_LEADER_NODE",
 		"The server is not the leader node and cannot handle the request. Please retry your request against the leader node directly at "+
 			net.JoinHostPort(leader.Host, strconv.Itoa(leader.Port)))
 	node := &rpcpb.OtherLeader_Node{Host: leader.Host, Port: int32(leader.Port), Instance: leader.Instance.String()}
-	return detailed(s, "kurrent.rpc.NotLeaderNodeErrorDetails", &rpcpb.OtherLeader{Leader: node})
+	return withDetail(s, "kurrent.rpc.NotLeaderNodeErrorDetails", &rpcpb.OtherLeader{Leader: node})
 }
 
 func severalNotStored(why string) error {
-	return reasoned(rpc.Internal, serverDomain, "SERVER_MALFUNCTION", why)
+	return statusWithReason(rpc.Internal, serverDomain, "SERVER_MALFUNCTION", why)
 }
 
 func severalDenied(u *access.User, verb, stream string) error {
@@ -80,8 +80,8 @@ func severalDenied(u *access.User, verb, stream string) error {
 	if u != nil {
 		detail.Login = proto.String(shortened(u.Login))
 	}
-	s := reasoned(rpc.PermissionDenied, serverDomain, "ACCESS_DENIED", "Access denied. Insufficient permissions to perform "+detail.GetOperation())
-	return detailed(s, "kurrent.rpc.AccessDeniedErrorDetails", detail)
+	s := statusWithReason(rpc.PermissionDenied, serverDomain, "ACCESS_DENIED", "Access denied. Insufficient permissions to perform "+detail.GetOperation())
+	return withDetail(s, "kurrent.rpc.AccessDeniedErrorDetails", detail)
 }
 
 // invalidFields collects the validation errors of a request, so that they can be reported together.
@@ -109,8 +109,8 @@ func (f *invalidFields) status(request string) error {
 		text = "\n -- " + strings.Join(descriptions, "\n -- ") + "\n"
 	}
 
-	s := reasoned(rpc.InvalidArgument, serverDomain, "BAD_REQUEST", "The '"+request+"' is invalid:"+text)
-	return detailed(s, "google.rpc.BadRequest", &rpcpb.InvalidFields{Fields: *f})
+	s := statusWithReason(rpc.InvalidArgument, serverDomain, "BAD_REQUEST", "The '"+request+"' is invalid:"+text)
+	return withDetail(s, "google.rpc.BadRequest", &rpcpb.InvalidFields{Fields: *f})
 }
 
 // invalidField returns the error for a request with one invalid field.
@@ -120,21 +120,21 @@ func invalidField(request, name, description string) error {
 
 func alreadyInSession(stream string) error {
 	stream = shortened(stream)
-	s := reasoned(rpc.Aborted, streamsDomain, "STREAM_ALREADY_IN_APPEND_SESSION", "Stream '"+stream+"' already has a different group of messages "+
+	s := statusWithReason(rpc.Aborted, streamsDomain, "STREAM_ALREADY_IN_APPEND_SESSION", "Stream '"+stream+"' already has a different group of messages "+
 		"in this session. Appends for the same stream must currently be grouped together and not interleaved with appends for other streams.")
-	return detailed(s, streamsErrors+"StreamAlreadyInAppendSessionErrorDetails", &rpcpb.StreamConflict{Stream: stream})
+	return withDetail(s, streamsErrors+"StreamAlreadyInAppendSessionErrorDetails", &rpcpb.StreamConflict{Stream: stream})
 }
 
 func recordTooLarge(stream, id string, size, limit int) error {
-	s := reasoned(rpc.InvalidArgument, streamsDomain, "APPEND_RECORD_SIZE_EXCEEDED",
+	s := statusWithReason(rpc.InvalidArgument, streamsDomain, "APPEND_RECORD_SIZE_EXCEEDED",
 		fmt.Sprintf("The size of record %s (%d bytes) exceeds the maximum allowed size of %d bytes.", id, size, limit))
 	detail := &rpcpb.RecordTooLarge{Stream: shortened(stream), Id: id, Size: int32(size), Limit: int32(limit)}
-	return detailed(s, streamsErrors+"AppendRecordSizeExceededErrorDetails", detail)
+	return withDetail(s, streamsErrors+"AppendRecordSizeExceededErrorDetails", detail)
 }
 
 func severalTooLarge(what string, size, limit int) error {
-	s := reasoned(rpc.Aborted, streamsDomain, "APPEND_TRANSACTION_SIZE_EXCEEDED", fmt.Sprintf("The append has more than %d %s. Split it.", limit, what))
-	return detailed(s, streamsErrors+"AppendTransactionSizeExceededErrorDetails", &rpcpb.SeveralTooLarge{Size: int32(size), Limit: int32(limit)})
+	s := statusWithReason(rpc.Aborted, streamsDomain, "APPEND_TRANSACTION_SIZE_EXCEEDED", fmt.Sprintf("The append has more than %d %s. Split it.", limit, what))
+	return withDetail(s, streamsErrors+"AppendTransactionSizeExceededErrorDetails", &rpcpb.SeveralTooLarge{Size: int32(size), Limit: int32(limit)})
 }
 
 // sessionConflict returns the error for an AppendSession call in which a stream was not in the expected state. It
@@ -142,15 +142,15 @@ func severalTooLarge(what string, size, limit int) error {
 func sessionConflict(parts []core.Part) error {
 	if i := slices.IndexFunc(parts, func(p core.Part) bool { return p.Failed && p.State < core.ExpectNoStream }); i >= 0 {
 		stream := shortened(parts[i].Stream)
-		s := reasoned(rpc.FailedPrecondition, streamsDomain, "STREAM_TOMBSTONED",
+		s := statusWithReason(rpc.FailedPrecondition, streamsDomain, "STREAM_TOMBSTONED",
 			"Stream '"+stream+"' has been tombstoned. It has been permanently removed from the system and cannot be restored.")
-		return detailed(s, streamsErrors+"StreamTombstonedErrorDetails", &rpcpb.StreamConflict{Stream: stream})
+		return withDetail(s, streamsErrors+"StreamTombstonedErrorDetails", &rpcpb.StreamConflict{Stream: stream})
 	}
 
 	c := conflictOf(&parts[slices.IndexFunc(parts, func(p core.Part) bool { return p.Failed })])
-	s := reasoned(rpc.FailedPrecondition, streamsDomain, "STREAM_REVISION_CONFLICT", fmt.Sprintf(
+	s := statusWithReason(rpc.FailedPrecondition, streamsDomain, "STREAM_REVISION_CONFLICT", fmt.Sprintf(
 		"Append failed due to a revision conflict on stream '%s'. Expected revision: %d. Actual revision: %d.", c.GetStream(), c.GetExpected(), c.GetActual()))
-	return detailed(s, streamsErrors+"StreamRevisionConflictErrorDetails", c)
+	return withDetail(s, streamsErrors+"StreamRevisionConflictErrorDetails", c)
 }
 
 func conflictOf(p *core.Part) *rpcpb.StreamConflict {
@@ -173,8 +173,8 @@ func failedChecks(parts []core.Part) error {
 		}
 	}
 
-	s := reasoned(rpc.FailedPrecondition, streamsDomain, "APPEND_CONSISTENCY_VIOLATION", string(text))
-	return detailed(s, streamsErrors+"AppendConsistencyViolationErrorDetails", detail)
+	s := statusWithReason(rpc.FailedPrecondition, streamsDomain, "APPEND_CONSISTENCY_VIOLATION", string(text))
+	return withDetail(s, streamsErrors+"AppendConsistencyViolationErrorDetails", detail)
 }
 
 // describeConflict explains how a stream's actual state differs from the expected state, in KurrentDB's wording.

@@ -39,12 +39,12 @@ type propertyWriter struct {
 // record writes the properties of r as a JSON object, followed by the schema properties that the server adds. If both
 // have the same key, the server's value wins.
 func (w *propertyWriter) record(r *severalRecord) error {
-	own := [][2]string{{schemaName, r.schema.GetName()}, {schemaFormat, r.schema.GetFormat().String()}}
+	schemaProperties := [][2]string{{schemaName, r.schema.GetName()}, {schemaFormat, r.schema.GetFormat().String()}}
 	if r.schema.GetFormat() != rpcpb.SeveralRecord_Json {
-		own[0], own[1] = own[1], own[0]
+		schemaProperties[0], schemaProperties[1] = schemaProperties[1], schemaProperties[0]
 	}
 	if id := r.schema.GetId(); id != "" {
-		own = append([][2]string{{schemaID, id}}, own...)
+		schemaProperties = append([][2]string{{schemaID, id}}, schemaProperties...)
 	}
 
 	w.json = append(w.json, '{')
@@ -63,7 +63,7 @@ func (w *propertyWriter) record(r *severalRecord) error {
 		return cmp.Or(w.key(key), w.value(value))
 	})
 
-	for _, p := range own {
+	for _, p := range schemaProperties {
 		err = cmp.Or(err, w.key(p[0]), w.text(p[1]))
 	}
 	w.json = append(w.json, " }"...)

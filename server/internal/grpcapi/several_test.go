@@ -76,18 +76,18 @@ func (c *client) storedTypes(stream string) (types []string) {
 	return types
 }
 
-// storedPlaces returns the events of the type t in the order of the log, in the form 0@a.
-func (c *client) storedPlaces(url string) (places []string) {
+// storedPositions returns the events of the type t in the order of the log, in the form 0@a.
+func (c *client) storedPositions(url string) (positions []string) {
 	c.t.Helper()
 	tcp := c.dialTCP(url)
 	defer func() { _ = tcp.Close() }()
 	for e, err := range tcp.ReadAll(c.t.Context(), eventstore.Start) {
 		require.NoError(c.t, err)
 		if e.Event.Type == "t" {
-			places = append(places, fmt.Sprintf("%d@%s", e.Event.Number, e.Event.Stream))
+			positions = append(positions, fmt.Sprintf("%d@%s", e.Event.Number, e.Event.Stream))
 		}
 	}
-	return places
+	return positions
 }
 
 func TestSeveralStreamsGetAllOrNothing(t *testing.T) {
@@ -123,7 +123,7 @@ func TestSeveralStreamsGetAllOrNothing(t *testing.T) {
 		c.expect(rpc.FailedPrecondition, appendRecords, nil, first)
 		c.as("ops", "changeit").expect(rpc.PermissionDenied, appendRecords, nil, recordsFor("d", "$system"))
 		c.as("ops", "changeit").expect(rpc.PermissionDenied, appendRecords, nil, withCheck(recordsFor("d"), "$system", -1))
-		require.Equal(t, []string{"0@a", "0@b", "1@a", "0@c", "1@b"}, c.storedPlaces(c.server.AdminURL()))
+		require.Equal(t, []string{"0@a", "0@b", "1@a", "0@c", "1@b"}, c.storedPositions(c.server.AdminURL()))
 	})
 }
 
@@ -215,7 +215,7 @@ func TestLimitsOfAnAppendToSeveralStreams(t *testing.T) {
 		}
 		e := c.expect(rpc.FailedPrecondition, appendRecords, nil, failing)
 		require.Less(t, len(fmt.Sprint(e.trailers)), 8<<10, "clients drop larger headers")
-		require.Empty(t, c.storedPlaces(c.server.AdminURL()))
+		require.Empty(t, c.storedPositions(c.server.AdminURL()))
 	})
 }
 
@@ -237,9 +237,9 @@ func TestSeveralStreamsAcrossAChangeOfLeader(t *testing.T) {
 		require.NotEqual(t, old, leader)
 		c := connect(t, nodes[0].network, cluster.HTTPURL(leader))
 		url := strings.Replace(cluster.NodeURL(leader), "//", "//admin:changeit@", 1)
-		require.Equal(t, []string{"0@a", "0@b"}, c.storedPlaces(url))
+		require.Equal(t, []string{"0@a", "0@b"}, c.storedPositions(url))
 		c.expect(rpc.OK, appendRecords, nil, lost)
 		c.expect(rpc.OK, appendRecords, nil, confirmed) // a new leader does not know the ids
-		require.Equal(t, []string{"0@a", "0@b", "1@b", "1@a", "2@a", "2@b"}, c.storedPlaces(url))
+		require.Equal(t, []string{"0@a", "0@b", "1@b", "1@a", "2@a", "2@b"}, c.storedPositions(url))
 	})
 }

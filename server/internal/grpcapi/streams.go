@@ -8,10 +8,10 @@ func (s *Server) streamMethods() []method {
 	const service = "event_store.client.streams.Streams"
 	return []method{
 		{service: service, name: "Read", serve: (*call).readOrSubscribe, limit: maxReadRequest, features: []string{"position", "events"}},
-		{service: service, name: "Append", serve: (*call).appendToStream, limit: maxLargeRequest, manyRequests: true},
+		{service: service, name: "Append", serve: (*call).appendToStream, limit: maxLargeRequest, clientStreaming: true},
 		{service: service, name: "Delete", serve: func(c *call) error { return c.deleteStream(false) }},
 		{service: service, name: "Tombstone", serve: func(c *call) error { return c.deleteStream(true) }},
-		{service: service, name: "BatchAppend", serve: (*call).batchAppend, limit: maxLargeRequest, twoWay: true, features: []string{"deadline_duration"}},
+		{service: service, name: "BatchAppend", serve: (*call).batchAppend, limit: maxLargeRequest, bidirectional: true, features: []string{"deadline_duration"}},
 	}
 }
 
@@ -22,8 +22,9 @@ func streamIsDeleted(stream string) *rpc.Status {
 	return rpc.NewStatus(rpc.FailedPrecondition, "Event stream '"+stream+"' is deleted.", exception, "stream-deleted", "stream-name", stream)
 }
 
-// refuseNoName returns the status for a request without a stream name. given is true if the name is present but empty.
-func (c *call) refuseNoName(given bool) *rpc.Status {
+// noStreamNameError returns the status for a request without a stream name. given is true if the name is present but
+// empty.
+func (c *call) noStreamNameError(given bool) *rpc.Status {
 	// From 24.10 on, a real server lets an empty name reach its permission check, which denies everyone. We do the same
 	// when we imitate KurrentDB.
 	if given && c.kurrent() && c.Users.Anonymous() == nil {

@@ -24,7 +24,7 @@ type readCursor interface {
 
 // subscribe runs a subscription until it fails or is canceled. The same cursor reads both old and new events, so no
 // event can be lost or repeated when the subscription catches up.
-func (r *reading) subscribe(s readCursor) error {
+func (r *readCall) subscribe(s readCursor) error {
 	// Start watching before taking the snapshot of the log. That way, every commit is either in the snapshot or
 	// triggers the signal.
 	signal, stop := r.watchers.watch(r.stream)
@@ -50,7 +50,7 @@ func (r *reading) subscribe(s readCursor) error {
 // streamCursor tracks a subscription to a single stream. Stream metadata, such as $maxCount, affects only where the
 // subscription starts. From there on it delivers every stored event.
 type streamCursor struct {
-	*reading
+	*readCall
 	passed  int64 // all events up to this number have been sent or skipped
 	last    int64 // the number of the last event that the client has, or -1 if it has none
 	missing bool  // delays the caught-up notice until the stream exists, as EventStoreDB 23.10 does
@@ -90,7 +90,7 @@ func (s *streamCursor) begin() error {
 func (s *streamCursor) step() (err error) {
 	if s.passed < store.DeletedNumber {
 		err = s.reader.LendingStore().Events(s.stream, s.passed+1, store.DeletedNumber, s.reader.At, func(e *store.Record) bool {
-			if !s.take(e) {
+			if !s.addEvent(e) {
 				return false
 			}
 			if s.passed, s.last, s.missing = e.Number, e.Number, false; e.Number == store.DeletedNumber {
@@ -107,11 +107,11 @@ func (s *streamCursor) step() (err error) {
 	if s.last >= 0 {
 		notice.Number = &s.last
 	}
-	return s.catchUp(notice)
+	return s.sendCaughtUp(notice)
 }
 
-// catchUp tells the client that the subscription has delivered all existing events and is now live.
-func (r *reading) catchUp(notice *rpcpb.ReadReply_CaughtUp) error {
+// sendCaughtUp tells the client that the subscription has delivered all existing events and is now live.
+func (r *readCall) sendCaughtUp(notice *rpcpb.ReadReply_CaughtUp) error {
 	// Only KurrentDB fills in the notice. EventStoreDB sends it empty.
 	if notice.Time = r.noticeTime(); !r.kurrent() {
 		notice = nil
@@ -122,7 +122,7 @@ func (r *reading) catchUp(notice *rpcpb.ReadReply_CaughtUp) error {
 
 // noticeTime returns the timestamp for a caught-up notice. It is nil unless we imitate KurrentDB, because EventStoreDB
 // sends no timestamp.
-func (r *reading) noticeTime() *rpcpb.Time {
+func (r *readCall) noticeTime() *rpcpb.Time {
 	if !r.kurrent() {
 		return nil
 	}
@@ -132,9 +132,9 @@ func (r *reading) noticeTime() *rpcpb.Time {
 
 // logCursor tracks a subscription to $all.
 type logCursor struct {
-	*reading
-	next store.Position // where reading continues
-	mark store.Position // where the client can resume without gaps or duplicates; endOfAll if unknown
+	*readCall
+	next       store.Position // where reading continues
+	checkpoint store.Position // where the client can resume without gaps or duplicates; endOfAll if unknown
 
 	filter           *core.Filter // nil for an unfiltered subscription, which gets no checkpoints
 	window, interval uint64       // in events; a checkpoint is sent after each interval
@@ -149,23 +149,23 @@ func (s *logCursor) begin() (err error) {
 		return invalidRequest("The filter of a subscription needs a checkpoint interval multiplier of at least 1.")
 	}
 
-	s.mark = endOfAll
+	s.checkpoint = endOfAll
 	from, end := s.startPosition(), store.Position{Commit: s.reader.At + 1}
 	switch {
 	case s.options.GetAll().GetStart() != nil:
 		return nil
 	case from == endOfAll:
 		last, err := s.reader.IndexedPosition()
-		s.next, s.mark = end, store.Position{Commit: last, Prepare: last}
+		s.next, s.checkpoint = end, store.Position{Commit: last, Prepare: last}
 		return err
 	}
 
 	first, found, err := s.firstOfAll()
-	switch s.mark = from; {
+	switch s.checkpoint = from; {
 	case s.kurrent():
 		s.next = from.Next()
 	case found: // EventStoreDB 23.10 skips the first event even if it is past the start position, so we do too
-		s.next, s.mark = first.Next(), first
+		s.next, s.checkpoint = first.Next(), first
 	default:
 		s.next = end
 	}
@@ -182,17 +182,17 @@ func (s *logCursor) step() error {
 	}
 
 	notice := &rpcpb.ReadReply_CaughtUp{}
-	if s.mark != endOfAll {
-		notice.Position = &rpcpb.Position{Commit: uint64(s.mark.Commit), Prepare: uint64(s.mark.Prepare)}
+	if s.checkpoint != endOfAll {
+		notice.Position = &rpcpb.Position{Commit: uint64(s.checkpoint.Commit), Prepare: uint64(s.checkpoint.Prepare)}
 	}
-	return s.catchUp(notice)
+	return s.sendCaughtUp(notice)
 }
 
 // visit sends an event to the client if it passes the filter, and adds a checkpoint when one is due. It returns false
 // if the scan must stop at this event.
 func (s *logCursor) visit(e *store.Record) bool {
 	// Checkpoints are added without a capacity check, so stop here if the send buffer is already full.
-	if s.filter != nil && !s.room(0) {
+	if s.filter != nil && !s.hasCapacity(0) {
 		s.stopped = true
 		return false
 	}
@@ -201,17 +201,17 @@ func (s *logCursor) visit(e *store.Record) bool {
 	// window as (commit, 0). We report the same positions.
 	switch hidden := s.Node.GRPCRules.HiddenFromAll(e.Stream); {
 	case hidden && s.filter == nil:
-	case !hidden && s.picks(s.filter, e):
-		if !s.take(e) {
+	case !hidden && s.matches(s.filter, e):
+		if !s.addEvent(e) {
 			return false
 		}
-		s.mark = e.Position()
+		s.checkpoint = e.Position()
 	case s.failed != nil:
 		return false
 	case s.live || e.Commit != e.Prepare:
-		s.mark = e.Position()
+		s.checkpoint = e.Position()
 	case s.examined%s.window == 0:
-		s.mark = store.Position{Commit: e.Commit}
+		s.checkpoint = store.Position{Commit: e.Commit}
 	}
 
 	if s.filter != nil {
@@ -229,11 +229,11 @@ func (s *logCursor) addCheckpoint() {
 
 	// Encode rpcpb.ReadReply_Checkpoint by hand to avoid allocations. A subscription that is catching up sends a
 	// checkpoint every few events.
-	var room [2][48]byte
-	fields := appendNonZero(appendNonZero(room[0][:0], 1, s.mark.Commit), 2, s.mark.Prepare)
+	var scratch [2][48]byte
+	fields := appendNonZero(appendNonZero(scratch[0][:0], 1, s.checkpoint.Commit), 2, s.checkpoint.Prepare)
 	if s.kurrent() {
 		now := s.Node.Now()
-		fields = wire.AppendBytes(fields, 3, appendNonZero(appendNonZero(room[1][:0], 1, now.Unix()), 2, int64(now.Nanosecond())))
+		fields = wire.AppendBytes(fields, 3, appendNonZero(appendNonZero(scratch[1][:0], 1, now.Unix()), 2, int64(now.Nanosecond())))
 	}
 	s.out = rpc.EndMessage(wire.AppendBytes(rpc.BeginMessage(s.out), 3, fields), len(s.out))
 }

@@ -10,13 +10,13 @@ import (
 
 func (s *Server) userMethods() []method {
 	type options = rpcpb.UserRequest_Options
-	of := func(name string, serve func(*call) error) method {
+	newMethod := func(name string, serve func(*call) error) method {
 		return method{service: "event_store.client.users.Users", name: name, serve: onlyFor(anyLogin, serve)}
 	}
 
 	// change builds a method that modifies a user. Package users checks that the caller is an administrator.
 	change := func(name string, do func(*call, *options) users.Result) method {
-		return of(name, unary(func(c *call, m *rpcpb.UserRequest) (*rpcpb.Empty, error) {
+		return newMethod(name, unary(func(c *call, m *rpcpb.UserRequest) (*rpcpb.Empty, error) {
 			if m.GetOptions() == nil {
 				return nil, errOptionsMissing
 			}
@@ -34,8 +34,8 @@ func (s *Server) userMethods() []method {
 		change("Delete", func(c *call, o *options) users.Result { return s.Users.Remove(c.user, o.GetLogin()) }),
 		change("Disable", func(c *call, o *options) users.Result { return s.Users.Disable(c.user, o.GetLogin()) }),
 		change("Enable", func(c *call, o *options) users.Result { return s.Users.Enable(c.user, o.GetLogin()) }),
-		of("Details", (*call).userDetails),
-		of("ChangePassword", unary((*call).changePassword)),
+		newMethod("Details", (*call).userDetails),
+		newMethod("ChangePassword", unary((*call).changePassword)),
 		change("ResetPassword", func(c *call, o *options) users.Result {
 			return s.Users.ResetPassword(c.user, o.GetLogin(), o.GetPassword())
 		}),

@@ -23,7 +23,7 @@ func (o *openCall) answered() bool {
 	}
 }
 
-func TestARefusedAppendIsAnsweredAfterItsRequests(t *testing.T) {
+func TestARejectedAppendIsAnsweredAfterItsRequests(t *testing.T) {
 	t.Parallel()
 	withStreams(t, server.Config{MaxAppendSize: 1}, func(t *testing.T, c streamsClient) {
 		requests := c.writeRequests("$secret", "any{}", proposed(2, "t", "{}"))
