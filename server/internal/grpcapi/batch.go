@@ -80,8 +80,11 @@ func (b *batch) queueReply(w *batchWrite) {
 func (c *call) batchAppend() error {
 	c.body = bufio.NewReaderSize(c.body, 16<<10)
 	b := &batch{
-		call: c, needsLeader: c.requiresLeader(), wake: make(chan struct{}, 1), sent: make(chan struct{}, 1),
-		unfinished: make(map[uuid.UUID]*batchWrite),
+		call:        c,
+		needsLeader: c.requiresLeader(),
+		wake:        make(chan struct{}, 1),
+		sent:        make(chan struct{}, 1),
+		unfinished:  make(map[uuid.UUID]*batchWrite),
 	}
 	received := c.receiveInBackground(b.receiveAll)
 
@@ -131,7 +134,9 @@ func (b *batch) takeDone(spare []*batchWrite) (done []*batchWrite, due time.Time
 		}
 	}
 
-	done, b.done, b.doneBytes = b.done, spare, 0
+	done = b.done
+	b.done = spare
+	b.doneBytes = 0
 	return done, due
 }
 
@@ -279,7 +284,8 @@ func (b *batch) dispatch(w *batchWrite, m *rpc.BatchRequest, rejection *rpc.Stat
 	case rejection != nil:
 		b.reject(w, rejection)
 	case !m.Final:
-		w.due, b.unfinished[m.ID] = time.Now().Add(w.timeout), w
+		w.due = time.Now().Add(w.timeout)
+		b.unfinished[m.ID] = w
 	default:
 		b.appends++
 		b.bytes += w.size

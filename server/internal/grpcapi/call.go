@@ -89,8 +89,10 @@ func (c *call) nextRequest() ([]byte, error) {
 // Call it before waiting for the client. The server cannot reclaim the memory of a fully received request, so an idle
 // client could otherwise hold it forever.
 func (c *call) releaseRequest() {
-	if c.inTransfer.End(); c.inTransfer != nil {
-		c.in, c.inTransfer = nil, nil
+	if c.inTransfer != nil {
+		c.inTransfer.End()
+		c.in = nil
+		c.inTransfer = nil
 	}
 }
 
@@ -123,7 +125,8 @@ func (c *call) receive(m proto.Message) error {
 // receiveOne decodes a required request into m. It fails if the client has sent no request.
 func (c *call) receiveOne(m proto.Message) error {
 	err := c.receive(m)
-	if c.in = nil; errors.Is(err, io.EOF) {
+	c.in = nil
+	if errors.Is(err, io.EOF) {
 		return readFailure(err)
 	}
 	return err
@@ -190,7 +193,8 @@ func (c *call) queue(m proto.Message) (err error) {
 // This limits the memory that a slow client can tie up to held.Block bytes, or to one large reply for which memory has
 // been reserved.
 func (c *call) hasCapacity(size int) bool {
-	if len(c.out)+size <= held.Block || len(c.out) == 0 && size <= c.reserved {
+	fitsReservation := len(c.out) == 0 && size <= c.reserved
+	if len(c.out)+size <= held.Block || fitsReservation {
 		return true
 	}
 	c.blockedSize = size
@@ -209,7 +213,8 @@ func (c *call) flush() error {
 
 	// If the next reply is large, wait until the server has memory for it.
 	size := c.blockedSize
-	if c.blockedSize = 0; size <= held.Block {
+	c.blockedSize = 0
+	if size <= held.Block {
 		return c.ctx.Err()
 	}
 
@@ -234,8 +239,11 @@ func (c *call) write() error {
 	}
 
 	c.out = c.out[:0]
-	if c.outTransfer.End(); c.outTransfer != nil {
-		c.out, c.outTransfer, c.reserved = nil, nil, 0
+	if c.outTransfer != nil {
+		c.outTransfer.End()
+		c.out = nil
+		c.outTransfer = nil
+		c.reserved = 0
 	}
 	return nil
 }

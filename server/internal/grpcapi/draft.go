@@ -49,7 +49,9 @@ func (d *draft) begin(c *call, o *rpc.WriteOptions, names *messages.Names, right
 		return invalidRequest("The stream name has %d bytes. The limit is %d.", len(o.Stream), maxDraftStream)
 	}
 
-	d.stream, d.expect, d.size = dotnet.DecodeUTF8(names.String(o.Stream)), o.Expect, len(o.Stream)
+	d.stream = dotnet.DecodeUTF8(names.String(o.Stream))
+	d.expect = o.Expect
+	d.size = len(o.Stream)
 	switch o.Expect {
 	case rpc.ExpectNumber:
 		d.expected = o.Number // the largest uint64 arrives as -1, which means "no stream"
@@ -75,7 +77,10 @@ func (d *draft) begin(c *call, o *rpc.WriteOptions, names *messages.Names, right
 	}
 
 	r := c.Node.NewRequest()
-	r.Command, r.GRPC, r.Write.Stream, r.Write.Expected = messages.WriteEvents, true, d.stream, d.expected
+	r.Command = messages.WriteEvents
+	r.GRPC = true
+	r.Write.Stream = d.stream
+	r.Write.Expected = d.expected
 	d.request = r
 	return nil
 }
@@ -133,7 +138,8 @@ func (d *draft) checkSize(c *call, e *messages.NewEvent) *rpc.Status {
 		size, limit = core.EventSize(e), cmp.Or(rules.MaxAppendSize, math.MaxInt)
 	}
 
-	switch d.dataBytes += size; {
+	d.dataBytes += size
+	switch {
 	case rules.MaxAppendEventSize > 0 && size > rules.MaxAppendEventSize:
 		return d.eventTooLarge(e.ID.String(), size, rules.MaxAppendEventSize)
 	case d.dataBytes > limit:
@@ -155,17 +161,21 @@ func (d *draft) copyToBody(b []byte) []byte {
 // on, the call is aborted if its client stalls while other requests need the memory.
 func (d *draft) reserveMemory(c *call) *rpc.Status {
 	if d.transfer != nil {
-		if d.transfer.Advance(); d.size <= d.reserved {
+		d.transfer.Advance()
+		if d.size <= d.reserved {
 			return nil
 		}
 	}
 
 	d.reserved = max(d.size+d.size/4, held.Block)
 	larger, ok := c.Memory.BeginWithin(c.ctx.Done(), int64(d.reserved), func() {
-		_, _ = c.control.SetReadDeadline(expiredDeadline), c.control.SetWriteDeadline(expiredDeadline) // the call may be blocked on either
+		// The call may be blocked on either a read or a write.
+		_ = c.control.SetReadDeadline(expiredDeadline)
+		_ = c.control.SetWriteDeadline(expiredDeadline)
 	})
 	d.transfer.End()
-	if d.transfer = larger; !ok {
+	d.transfer = larger
+	if !ok {
 		return errNoMemory
 	}
 	return nil

@@ -31,14 +31,16 @@ func (w *eventWriter) add(e *core.Resolved, at store.Position, retries int32) (a
 	out := rpc.Event{HasEvent: e.Event != nil, HasLink: e.Link != nil, Commit: at.Commit, HasRetries: retries != noRetries, Retries: retries}
 	if out.HasLink {
 		out.Link.Commit, out.Link.Prepare = at.Commit, at.Prepare
-		at, err = e.TargetAt, out.Link.Decode(e.Link, &w.names)
+		if err := out.Link.Decode(e.Link, &w.names); err != nil {
+			return false, err
+		}
+		at = e.TargetAt
 	}
-	if out.HasEvent && err == nil {
+	if out.HasEvent {
 		out.Event.Commit, out.Event.Prepare = at.Commit, at.Prepare
-		err = out.Event.Decode(e.Event, &w.names)
-	}
-	if err != nil {
-		return false, err
+		if err := out.Event.Decode(e.Event, &w.names); err != nil {
+			return false, err
+		}
 	}
 
 	c.out = rpc.EndMessage(out.AppendTo(rpc.BeginMessage(c.out), w.textIDs), len(c.out))

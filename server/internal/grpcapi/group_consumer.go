@@ -94,8 +94,11 @@ func (c *call) joinGroup(o *rpcpb.GroupRead_Options) (*groupConsumer, error) {
 
 	consumer := &groupConsumer{name: n, wake: make(chan struct{}, 1)}
 	consumer.Member = groupservice.Member{Session: consumer, Consumer: groups.Consumer{
-		ID: groups.ID(uuid.New()), Name: truncateUTF8(c.request.Header.Get("Connection-Name"), maxConsumerName), GRPC: true,
-		Window: int(o.GetWindow()), Receiver: consumer,
+		ID:       groups.ID(uuid.New()),
+		Name:     truncateUTF8(c.request.Header.Get("Connection-Name"), maxConsumerName),
+		GRPC:     true,
+		Window:   int(o.GetWindow()),
+		Receiver: consumer,
 	}}
 	if c.user != nil {
 		consumer.User = c.user.Login

@@ -92,11 +92,13 @@ func (c *call) mayManageGroups() error {
 
 // runsGroups checks that this node is the leader and has finished loading the persistent subscriptions.
 func (c *call) runsGroups() error {
-	err := c.leaderOnly()
-	if err == nil && !c.Groups.Running() {
+	if err := c.leaderOnly(); err != nil {
+		return err
+	}
+	if !c.Groups.Running() {
 		return errNotReady
 	}
-	return err
+	return nil
 }
 
 // changeGroup starts an asynchronous change to a group, such as its creation, and waits for the result.
@@ -178,7 +180,8 @@ func (c *call) replayParked(m *rpcpb.GroupReplay) (*rpcpb.Empty, error) {
 		stopAt = -1
 	}
 
-	return &rpcpb.Empty{}, n.failure(c.Groups.Replay(c.user, n.stream, n.group, stopAt))
+	result, reason := c.Groups.Replay(c.user, n.stream, n.group, stopAt)
+	return &rpcpb.Empty{}, n.failure(result, reason)
 }
 
 func (c *call) restartGroupService(*rpcpb.Empty) (*rpcpb.Empty, error) {
@@ -199,12 +202,20 @@ func groupSettingsOf(o *rpcpb.GroupChange_Options) (*groups.Settings, error) {
 	}
 
 	s := &groups.Settings{
-		GRPC: true, Group: o.GetGroup(), ResolveLinks: m.GetResolveLinks(), Statistics: m.GetStatistics(),
-		MessageTimeout: cmp.Or(m.GetTimeoutMs(), ticksToMilliseconds(m.GetTimeoutTicks())), MaxRetries: m.GetMaxRetries(),
-		LiveBuffer: m.GetLiveBuffer(), Buffer: m.GetBuffer(), ReadBatch: m.GetReadBatch(),
+		GRPC:            true,
+		Group:           o.GetGroup(),
+		ResolveLinks:    m.GetResolveLinks(),
+		Statistics:      m.GetStatistics(),
+		MessageTimeout:  cmp.Or(m.GetTimeoutMs(), ticksToMilliseconds(m.GetTimeoutTicks())),
+		MaxRetries:      m.GetMaxRetries(),
+		LiveBuffer:      m.GetLiveBuffer(),
+		Buffer:          m.GetBuffer(),
+		ReadBatch:       m.GetReadBatch(),
 		CheckpointAfter: cmp.Or(m.GetCheckpointAfterMs(), ticksToMilliseconds(m.GetCheckpointAfterTicks())),
-		CheckpointMin:   m.GetCheckpointMin(), CheckpointMax: m.GetCheckpointMax(),
-		MaxConsumers: m.GetMaxConsumers(), Strategy: m.GetStrategy().String(),
+		CheckpointMin:   m.GetCheckpointMin(),
+		CheckpointMax:   m.GetCheckpointMax(),
+		MaxConsumers:    m.GetMaxConsumers(),
+		Strategy:        m.GetStrategy().String(),
 	}
 
 	if all := o.GetAll(); all != nil {
@@ -224,7 +235,8 @@ func groupSettingsOf(o *rpcpb.GroupChange_Options) (*groups.Settings, error) {
 		if on.GetFrom() == nil {
 			return nil, errNoGroupStart
 		}
-		if name, from = on.GetStream(), on.GetNumber(); on.GetEnd() != nil {
+		name, from = on.GetStream(), on.GetNumber()
+		if on.GetEnd() != nil {
 			from = math.MaxUint64
 		}
 	}

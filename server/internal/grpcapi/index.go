@@ -86,7 +86,8 @@ func (r *readCall) readIndex(name string, from int64) error {
 
 		for len(page) > 0 {
 			page, err = r.indexes.Walk(page, backward, visit)
-			if err = cmp.Or(err, r.failed); err != nil || left == 0 || len(page) == 0 && !more {
+			exhausted := len(page) == 0 && !more
+			if err = cmp.Or(err, r.failed); err != nil || left == 0 || exhausted {
 				return err
 			}
 			if err := r.nextStep(nil); err != nil {
@@ -114,7 +115,8 @@ func (s *indexCursor) begin() (err error) {
 	s.lastAtStart, err = s.indexes.Last(s.ctx)
 	end := store.Position{Commit: s.lastAtStart, Prepare: s.lastAtStart}
 
-	switch s.position = s.startPosition(); {
+	s.position = s.startPosition()
+	switch {
 	case s.options.GetAll().GetStart() != nil:
 		s.position = endOfAll
 	case s.position == endOfAll:
@@ -136,7 +138,8 @@ func (s *indexCursor) step() (err error) {
 	if err = cmp.Or(err, s.failed); err != nil || s.stopped {
 		return err
 	}
-	if s.stopped = s.more; s.stopped || s.live {
+	s.stopped = s.more
+	if s.stopped || s.live {
 		return nil
 	}
 
@@ -154,7 +157,8 @@ func (s *indexCursor) nextPage() (err error) {
 	switch {
 	case s.live:
 		s.page, err = s.indexes.After(s.ctx, s.name, s.position, indexPageSize)
-		if s.more = len(s.page) == indexPageSize; len(s.page) > 0 {
+		s.more = len(s.page) == indexPageSize
+		if len(s.page) > 0 {
 			s.position = s.page[len(s.page)-1]
 		}
 		s.page = slices.DeleteFunc(s.page, func(p store.Position) bool { return p.Prepare <= s.lastAtStart })

@@ -49,8 +49,10 @@ func (c *call) readOrSubscribe() error {
 	}
 
 	r := &readCall{
-		call: c, options: o, stream: dotnet.DecodeUTF8(string(o.GetStream().GetName().GetName())),
-		events: eventWriter{call: c, textIDs: o.GetIds().GetText() != nil},
+		call:    c,
+		options: o,
+		stream:  dotnet.DecodeUTF8(string(o.GetStream().GetName().GetName())),
+		events:  eventWriter{call: c, textIDs: o.GetIds().GetText() != nil},
 	}
 	if err := r.beginStep(); err != nil {
 		return err
@@ -175,7 +177,8 @@ func (r *readCall) readStream() error {
 	var last int64 // the number of the last event that the store returned
 	found := false
 	visit := func(e *store.Record) bool {
-		if last, found = e.Number, true; !r.addEvent(e) {
+		last, found = e.Number, true
+		if !r.addEvent(e) {
 			return false
 		}
 		left--

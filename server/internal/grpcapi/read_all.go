@@ -96,7 +96,8 @@ func (r *readCall) walkLog(cursor *store.Position, filter *core.Filter, visit fu
 		if e.Kind == store.Event && !visit(e) {
 			return false
 		}
-		if *cursor = e.Position(); !backward {
+		*cursor = e.Position()
+		if !backward {
 			*cursor = cursor.Next()
 		}
 
@@ -126,7 +127,8 @@ func filterFailed(err error) *rpc.Status {
 // readFilter compiles the filter of a read request. It also returns the filter's window, the number of events on which
 // checkpoint intervals are based. The filter is nil if m is nil.
 func readFilter(m *rpcpb.Filter) (filter *core.Filter, window uint64, err error) {
-	if window = uint64(m.GetMax()); m.GetDefaultWindow() != nil {
+	window = uint64(m.GetMax())
+	if m.GetDefaultWindow() != nil {
 		window = realServerPageSize
 	}
 

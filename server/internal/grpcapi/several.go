@@ -232,7 +232,8 @@ func (s *severalAppend) addNamedRecord(b []byte) error {
 
 	if !known {
 		var wrong invalidFields
-		if wrong.checkStream("Stream", r.stream); len(wrong) > 0 {
+		wrong.checkStream("Stream", r.stream)
+		if len(wrong) > 0 {
 			return wrong.status(nameRecords)
 		}
 		i = len(s.Parts)
@@ -280,7 +281,8 @@ func (s *severalAppend) addRecord(part int, r *severalRecord) error {
 		return err
 	}
 
-	p.Events, s.Order = append(p.Events, e), append(s.Order, part)
+	p.Events = append(p.Events, e)
+	s.Order = append(s.Order, part)
 	return nil
 }
 
@@ -288,7 +290,8 @@ func (s *severalAppend) addRecord(part int, r *severalRecord) error {
 // settings.
 func (s *severalAppend) checkSizeSettings(stream string, r *severalRecord) error {
 	rules, size := s.call.Node.Dialect, r.size()
-	switch s.recordBytes += size; {
+	s.recordBytes += size
+	switch {
 	case rules.MaxAppendEventSize > 0 && size > rules.MaxAppendEventSize:
 		return recordTooLarge(stream, r.id, size, rules.MaxAppendEventSize)
 	case rules.MaxAppendSize > 0 && s.recordBytes > rules.MaxAppendSize:
@@ -300,7 +303,8 @@ func (s *severalAppend) checkSizeSettings(stream string, r *severalRecord) error
 // addSize adds a stream name and size more bytes to the append's totals, and fails if a limit is exceeded. For a large
 // append it also reserves memory, and waits if none is available.
 func (s *severalAppend) addSize(stream string, size int) error {
-	s.size, s.nameBytes = s.size+len(stream)+size, s.nameBytes+len(stream)
+	s.size += len(stream) + size
+	s.nameBytes += len(stream)
 	const overhead = 256 // the estimated extra memory for each event and each stream
 	missing := s.size + overhead*(len(s.Order)+len(s.Parts)) - s.reserved
 
@@ -315,7 +319,8 @@ func (s *severalAppend) addSize(stream string, size int) error {
 		if !ok {
 			return errNoMemory
 		}
-		s.transfers, s.reserved = append(s.transfers, t), s.reserved+missing
+		s.transfers = append(s.transfers, t)
+		s.reserved += missing
 	}
 	return nil
 }

@@ -38,13 +38,18 @@ func (r *readCall) subscribe(s readCursor) error {
 	}
 
 	confirmation := &rpcpb.ReadReply_Confirmation{Id: uuid.NewString()}
-	err := r.queue(&rpcpb.ReadReply{Content: &rpcpb.ReadReply_Confirmation_{Confirmation: confirmation}})
-	for err == nil {
-		if err = s.step(); err == nil {
-			err = r.nextStep(signal)
+	if err := r.queue(&rpcpb.ReadReply{Content: &rpcpb.ReadReply_Confirmation_{Confirmation: confirmation}}); err != nil {
+		return err
+	}
+
+	for {
+		if err := s.step(); err != nil {
+			return err
+		}
+		if err := r.nextStep(signal); err != nil {
+			return err
 		}
 	}
-	return err
 }
 
 // streamCursor tracks a subscription to a single stream. Stream metadata, such as $maxCount, affects only where the
@@ -83,7 +88,9 @@ func (s *streamCursor) begin() error {
 		return rpc.NewStatus(rpc.Unknown, string(text))
 	}
 
-	s.passed, s.last, s.missing = max(from, first-1), from, !info.Exists() && !s.kurrent()
+	s.passed = max(from, first-1)
+	s.last = from
+	s.missing = !info.Exists() && !s.kurrent()
 	return err
 }
 
@@ -93,7 +100,10 @@ func (s *streamCursor) step() (err error) {
 			if !s.addEvent(e) {
 				return false
 			}
-			if s.passed, s.last, s.missing = e.Number, e.Number, false; e.Number == store.DeletedNumber {
+			s.passed = e.Number
+			s.last = e.Number
+			s.missing = false
+			if e.Number == store.DeletedNumber {
 				s.failed = streamIsDeleted(s.stream)
 			}
 			return true
@@ -113,7 +123,8 @@ func (s *streamCursor) step() (err error) {
 // sendCaughtUp tells the client that the subscription has delivered all existing events and is now live.
 func (r *readCall) sendCaughtUp(notice *rpcpb.ReadReply_CaughtUp) error {
 	// Only KurrentDB fills in the notice. EventStoreDB sends it empty.
-	if notice.Time = r.noticeTime(); !r.kurrent() {
+	notice.Time = r.noticeTime()
+	if !r.kurrent() {
 		notice = nil
 	}
 	r.live = true
@@ -145,7 +156,8 @@ func (s *logCursor) begin() (err error) {
 	if s.filter, s.window, err = readFilter(s.options.GetFilter()); err != nil {
 		return err
 	}
-	if s.interval = s.window * uint64(s.options.GetFilter().GetMultiplier()); s.filter != nil && s.interval == 0 {
+	s.interval = s.window * uint64(s.options.GetFilter().GetMultiplier())
+	if s.filter != nil && s.interval == 0 {
 		return invalidRequest("The filter of a subscription needs a checkpoint interval multiplier of at least 1.")
 	}
 
@@ -161,7 +173,8 @@ func (s *logCursor) begin() (err error) {
 	}
 
 	first, found, err := s.firstOfAll()
-	switch s.checkpoint = from; {
+	s.checkpoint = from
+	switch {
 	case s.kurrent():
 		s.next = from.Next()
 	case found: // EventStoreDB 23.10 skips the first event even if it is past the start position, so we do too
@@ -215,7 +228,8 @@ func (s *logCursor) visit(e *store.Record) bool {
 	}
 
 	if s.filter != nil {
-		if s.examined++; s.examined == s.interval {
+		s.examined++
+		if s.examined == s.interval {
 			s.addCheckpoint()
 		}
 	}

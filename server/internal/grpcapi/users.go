@@ -20,7 +20,8 @@ func (s *Server) userMethods() []method {
 			if m.GetOptions() == nil {
 				return nil, errOptionsMissing
 			}
-			return &rpcpb.Empty{}, userError(m.GetOptions().GetLogin(), do(c, m.GetOptions()))
+			result := do(c, m.GetOptions())
+			return &rpcpb.Empty{}, userError(m.GetOptions().GetLogin(), result)
 		}))
 	}
 
@@ -47,7 +48,8 @@ func (c *call) changePassword(m *rpcpb.PasswordChange) (*rpcpb.Empty, error) {
 	if o == nil {
 		return nil, errOptionsMissing
 	}
-	return &rpcpb.Empty{}, userError(o.GetLogin(), c.Users.ChangePassword(o.GetLogin(), o.GetCurrent(), o.GetPassword()))
+	result := c.Users.ChangePassword(o.GetLogin(), o.GetCurrent(), o.GetPassword())
+	return &rpcpb.Empty{}, userError(o.GetLogin(), result)
 }
 
 // userDetails sends the details of the requested user, or of all users if the request has no login name.

@@ -29,7 +29,8 @@ func (w *watchers) watch(stream string) (signal <-chan struct{}, stop func()) {
 	return c, func() {
 		w.mu.Lock()
 		defer w.mu.Unlock()
-		if delete(w.byStream[stream], c); len(w.byStream[stream]) == 0 {
+		delete(w.byStream[stream], c)
+		if len(w.byStream[stream]) == 0 {
 			delete(w.byStream, stream)
 		}
 	}
