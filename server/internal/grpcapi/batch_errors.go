@@ -9,7 +9,7 @@ import (
 	"github.com/goeventstore/eventstore/server/internal/core"
 )
 
-// These errors reject a single append within a BatchAppend call.
+// These errors occur only in BatchAppend calls.
 var (
 	errBatchTimeout    = rpc.NewStatus(rpc.DeadlineExceeded, "Timeout")
 	errBatchID         = invalidRequest("The request has no valid correlation id.")

@@ -15,8 +15,8 @@ import (
 
 // readCall holds the state of a Read call, which is either a plain read or a subscription.
 //
-// The call works in steps. Each step reads events until the send buffer is full, and then the buffer is sent. Between
-// steps the call only has to remember its position, so a slow client costs the server little.
+// The call works in steps. Each step reads at most as many events as fit in the send buffer, and then sends them.
+// Between steps the call only has to remember its position, so a slow client costs the server little.
 type readCall struct {
 	*call
 	options *rpcpb.ReadRequest_Options

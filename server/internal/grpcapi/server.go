@@ -129,7 +129,8 @@ func (s *Server) Committed(streams []string) { s.watchers.wake(streams) }
 // EndCalls makes waiting calls, such as subscriptions, fail with the status that the server is shutting down.
 func (s *Server) EndCalls() { s.shutdownOnce.Do(func() { close(s.shuttingDown) }) }
 
-// kurrent reports whether the server imitates KurrentDB 26.1.0 over gRPC, rather than EventStoreDB 23.10.6.
+// kurrent reports whether the server imitates KurrentDB over gRPC. It then follows the recordings of 26.1.0, rather
+// than those of EventStoreDB 23.10.6.
 func (s *Server) kurrent() bool { return s.Node.Dialect.Kurrent }
 
 // ServeHTTP implements http.Handler.

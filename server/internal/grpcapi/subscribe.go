@@ -122,7 +122,7 @@ func (s *streamCursor) step() (err error) {
 
 // sendCaughtUp tells the client that the subscription has delivered all existing events and is now live.
 func (r *readCall) sendCaughtUp(notice *rpcpb.ReadReply_CaughtUp) error {
-	// Only KurrentDB fills in the notice. EventStoreDB sends it empty.
+	// KurrentDB fills in the notice, but EventStoreDB 23.10 sends it empty, so we do the same.
 	notice.Time = r.noticeTime()
 	if !r.kurrent() {
 		notice = nil
@@ -132,7 +132,7 @@ func (r *readCall) sendCaughtUp(notice *rpcpb.ReadReply_CaughtUp) error {
 }
 
 // noticeTime returns the timestamp for a caught-up notice. It is nil unless we imitate KurrentDB, because EventStoreDB
-// sends no timestamp.
+// 23.10 sends no timestamp.
 func (r *readCall) noticeTime() *rpcpb.Time {
 	if !r.kurrent() {
 		return nil
