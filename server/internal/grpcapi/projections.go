@@ -119,27 +119,32 @@ func (c *call) projectionValue(m *rpcpb.NamedRequest) (*rpcpb.ProjectionValue, e
 
 func (c *call) projectionStats() error {
 	var request rpcpb.ProjectionStatsRequest
-	err := c.receiveOne(&request)
-	if err != nil {
+	if err := c.receiveOne(&request); err != nil {
 		return err
 	}
 
 	var found []projections.State
 	switch which := request.GetOptions().GetWhich().(type) {
 	case nil:
-		err = errOptionsMissing
+		return errOptionsMissing
 	case *rpcpb.ProjectionStatsRequest_Options_Name:
-		found, err = c.findProjection(which.Name)
+		var err error
+		if found, err = c.findProjection(which.Name); err != nil {
+			return err
+		}
 	case *rpcpb.ProjectionStatsRequest_Options_All, *rpcpb.ProjectionStatsRequest_Options_Continuous:
 		found = c.Projections.States()
 	}
 
-	for i := 0; i < len(found) && err == nil; i++ {
+	for i := range found {
 		p := &found[i]
-		err = c.queue(&rpcpb.ProjectionStats{Details: &rpcpb.ProjectionStats_Details{
+		err := c.queue(&rpcpb.ProjectionStats{Details: &rpcpb.ProjectionStats_Details{
 			Version: p.Version, Epoch: p.Epoch, EffectiveName: p.Name, Partitions: 1, Status: p.Status(), Name: p.Name, Mode: "Continuous",
 			Position: p.Position.String(), Progress: float32(p.Progress), Checkpoint: p.Checkpoint.String(), Events: p.Events,
 		}})
+		if err != nil {
+			return err
+		}
 	}
-	return err
+	return nil
 }

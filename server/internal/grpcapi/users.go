@@ -67,16 +67,21 @@ func (c *call) userDetails() error {
 	} else {
 		found[0], result = c.Users.Get(login)
 	}
+	if err := userError(login, result); err != nil {
+		return err
+	}
 
-	err := userError(login, result)
-	for i := 0; i < len(found) && err == nil; i++ {
+	for i := range found {
 		u := &found[i]
-		err = c.queue(&rpcpb.UserReply{User: &rpcpb.UserReply_User{
+		err := c.queue(&rpcpb.UserReply{User: &rpcpb.UserReply_User{
 			Login: u.Login, FullName: u.FullName, Groups: u.Groups, Disabled: u.Disabled,
 			Updated: &rpcpb.UserReply_Ticks{Ticks: ticksSince1970(u.Updated)},
 		}})
+		if err != nil {
+			return err
+		}
 	}
-	return err
+	return nil
 }
 
 // userError converts a result of the user service to a gRPC status. It returns nil on success.
