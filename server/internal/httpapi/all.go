@@ -11,11 +11,12 @@ import (
 	"github.com/goeventstore/eventstore/server/internal/store"
 )
 
-// allPage replies with a page of the whole log.
+// allPage replies with a page of events from $all.
 func (c *call) allPage(p pageRequest) response {
 	if c.media == mediaDescription {
 		return c.description(access.AllStreams)
 	}
+
 	m := messages.AllRead{Commit: -1, Prepare: -1, Backward: p.backward, ResolveLinks: true}
 	if p.from != "" && (p.from != "head" || !p.backward) {
 		at, ok := parsePosition(p.from)
@@ -24,6 +25,7 @@ func (c *call) allPage(p pageRequest) response {
 		}
 		m.Commit, m.Prepare = at.Commit, at.Prepare
 	}
+
 	var ok bool
 	if m.Count, ok = p.size(); !ok {
 		return badRequest("Invalid count argument: %s", p.count)
@@ -31,6 +33,7 @@ func (c *call) allPage(p pageRequest) response {
 	if _, refusal := c.requireLeader(); refusal != nil {
 		return *refusal
 	}
+
 	defer c.build()()
 	begin := m
 	r := c.node.Reader(c.user)
@@ -44,6 +47,7 @@ func (c *call) allPage(p pageRequest) response {
 	case c.notModified(last):
 		return response{status: http.StatusNotModified, media: mediaPlain}
 	}
+
 	header := c.revalidateHeaders(last, c.media)
 	if full := len(events) == int(m.Count); full && !p.backward || p.backward && m.Commit >= 0 && m.Commit <= last {
 		header = c.cacheHeaders(access.AllStreams)
@@ -57,10 +61,12 @@ func (c *call) allFeed(m *messages.AllRead, p *messages.AllPage, events []messag
 	at := func(commit, prepare int64, way string) string {
 		return self + "/" + hexPosition(store.Position{Commit: commit, Prepare: prepare}) + "/" + way + "/" + count
 	}
+
 	f := &feed{
 		Title: "All events", ID: self, Author: feedAuthor, Updated: updatedTime(events, 0), Entries: c.entries(events, !m.Backward),
 		Links: []feedLink{newLink(self, "self"), newLink(self+"/head/backward/"+count, "first")},
 	}
+
 	full := len(events) == int(m.Count)
 	older, newer := full, true
 	olderFrom, newerFrom := at(p.NextCommit, p.NextPrepare, "backward"), at(p.Commit, p.Prepare, "forward")
@@ -69,6 +75,7 @@ func (c *call) allFeed(m *messages.AllRead, p *messages.AllPage, events []messag
 		older, newer = p.Commit != 0, full || len(events) > 0
 		olderFrom, newerFrom = at(p.Commit, p.Prepare, "backward"), at(p.NextCommit, p.NextPrepare, "forward")
 	}
+
 	if older {
 		f.Links = append(f.Links, newLink(at(0, 0, "forward"), "last"), newLink(olderFrom, "next"))
 	}
@@ -79,7 +86,7 @@ func (c *call) allFeed(m *messages.AllRead, p *messages.AllPage, events []messag
 	return f
 }
 
-// hexPosition returns a position as it is written in a path.
+// hexPosition formats a log position for use in a URL path.
 func hexPosition(p store.Position) string { return fmt.Sprintf("%016X%016X", p.Commit, p.Prepare) }
 
 func parsePosition(text string) (p store.Position, ok bool) {
@@ -87,6 +94,7 @@ func parsePosition(text string) (p store.Position, ok bool) {
 	if len(text) != 2*half {
 		return p, false
 	}
+
 	var errs [2]error
 	p.Commit, errs[0] = strconv.ParseInt(text[:half], 16, 64)
 	p.Prepare, errs[1] = strconv.ParseInt(text[half:], 16, 64)

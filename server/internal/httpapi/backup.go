@@ -9,12 +9,12 @@ import (
 	"time"
 )
 
-// backupRoute returns the route of the backup. Real servers do not have it.
+// backupRoute returns the route that downloads a backup. It is our own extension to EventStoreDB's API.
 func backupRoute() route {
 	return route{method: http.MethodGet, path: "/admin/backup", serve: (*call).backup, allow: operators}
 }
 
-// backup replies with a copy of the file of the log.
+// backup replies with a copy of the database file.
 func (c *call) backup() response {
 	switch {
 	case !c.user.IsOperator():
@@ -29,7 +29,7 @@ func (c *call) sendBackup(w http.ResponseWriter) {
 	err := c.host.Backup(c.Context(), func(size int64) io.Writer {
 		w.Header().Set("Content-Type", "application/octet-stream")
 		w.Header().Set("Content-Disposition", `attachment; filename="eventstore.db"`)
-		w.Header().Set("Content-Length", strconv.FormatInt(size, 10)) // a client notices a copy that is not complete
+		w.Header().Set("Content-Length", strconv.FormatInt(size, 10)) // lets the client detect truncation
 		return &patientWriter{w, http.NewResponseController(w)}
 	})
 	if err != nil {
@@ -38,7 +38,8 @@ func (c *call) sendBackup(w http.ResponseWriter) {
 	}
 }
 
-// patientWriter gives the client time for each write, and not for the whole body.
+// patientWriter extends the connection's write deadline before each write. Otherwise, a large download would time out
+// even while it is making progress.
 type patientWriter struct {
 	to       io.Writer
 	deadline *http.ResponseController
@@ -46,14 +47,15 @@ type patientWriter struct {
 
 // Write implements io.Writer.
 func (w *patientWriter) Write(b []byte) (int, error) {
-	_ = w.deadline.SetWriteDeadline(time.Now().Add(answerDeadline)) // if the connection is lost, Write says so
+	// The error can be ignored: if the connection is lost, the write fails too.
+	_ = w.deadline.SetWriteDeadline(time.Now().Add(answerDeadline))
 	return w.to.Write(b)
 }
 
-// BackupHost is the part of Host that has the file of the log.
+// BackupHost is the part of Host that gives access to the database file.
 type BackupHost interface {
-	// OnDisk reports whether the log is in a file.
+	// OnDisk reports whether the database is stored in a file.
 	OnDisk() bool
-	// Backup writes a copy of the file. to gets its size and returns where to write it.
+	// Backup copies the database file. It passes the file's size to the callback, which returns the destination.
 	Backup(ctx context.Context, to func(size int64) io.Writer) error
 }

@@ -9,14 +9,14 @@ import (
 	"github.com/goeventstore/eventstore/server/internal/quorum"
 )
 
-// KnownMember is a node of a cluster as another node knows it.
+// KnownMember is one node's view of a member of its cluster.
 type KnownMember struct {
 	Identity Identity
 	quorum.Member
 }
 
-// Members returns the nodes in the gossip of this node, sorted by their HTTP addresses, the highest first. A single
-// server has itself, like a real one that was configured to gossip.
+// Members returns the nodes that this node reports in gossip, in descending order of HTTP address. A standalone server
+// lists only itself, as EventStoreDB does when gossip is enabled on a single node.
 func (h *Server) Members() []KnownMember { return h.api.members() }
 
 func (a *api) members() []KnownMember {
@@ -29,10 +29,12 @@ func (a *api) members() []KnownMember {
 		own.Epoch.ID = a.identity.epoch
 		return []KnownMember{{a.identity, own}}
 	}
+
 	discovering := a.since(core.Generation20) && !slices.ContainsFunc(known, func(m KnownMember) bool {
 		return m.State == quorum.PreMaster || m.State == quorum.Master
 	})
-	// From 20.6 on, an election makes a dead leader Unknown. The Python client relies on that, because it ignores Alive.
+	// From 20.6 on, a dead leader is reported as Unknown once a new leader is elected. The Python client relies on
+	// this, because it ignores the Alive flag.
 	elected := a.since(core.Generation20) && slices.ContainsFunc(known, func(m KnownMember) bool {
 		return m.Alive && (m.State == quorum.PreMaster || m.State == quorum.Master)
 	})
@@ -44,6 +46,7 @@ func (a *api) members() []KnownMember {
 			known[i].State = discoverLeader
 		}
 	}
+
 	slices.SortFunc(known, func(a, b KnownMember) int { return b.Identity.HTTP.compare(a.Identity.HTTP) })
 	return known
 }
@@ -55,20 +58,23 @@ func (c *call) gossip() response {
 	for i := range known {
 		document.Members = append(document.Members, newClusterMember(c.dialect, &known[i]))
 	}
+
 	answer := c.json(http.StatusOK, document, c.gossipHeaders()...)
 	answer.body = c.host.RewriteGossip(answer.body)
 	return answer
 }
 
-// discoverLeader is the state of a node of a new cluster before the first election, from 20.6 on.
+// discoverLeader is the state that nodes of a new cluster report until the first election, from 20.6 on.
 const discoverLeader = "DiscoverLeader"
 
-// newClusterMember returns the entry of a member. A member that was never heard of has the same port everywhere.
+// newClusterMember builds the gossip entry for a cluster member.
 func newClusterMember(d *core.Rules, known *KnownMember) member {
 	identity := known.Identity
 	if !known.Known {
+		// The member has never been in contact, so report its HTTP address as its TCP address too.
 		identity.TCP, identity.Secure.Port = identity.HTTP, 0
 	}
+
 	m := newGossipMember(d, &identity, d.StateName(known.State))
 	m.InstanceID, m.TimeStamp, m.IsAlive = known.Instance, known.Time.UTC().Format(timeFormat), known.Alive
 	m.LastCommitPosition, m.WriterCheckpoint, m.ChaserCheckpoint = known.Commit, known.Writer, known.Writer

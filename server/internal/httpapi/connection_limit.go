@@ -13,24 +13,26 @@ import (
 	"github.com/goeventstore/eventstore/server/internal/core"
 )
 
-// connections are the open connections of the HTTP side.
+// connections tracks the open HTTP connections in order to enforce the connection limit.
 type connections struct {
 	mu   sync.Mutex
 	open map[net.Conn]*connection
 	full throttle.Counter
 }
 
-// connection is the state of a connection. The lock of connections guards it.
+// connection is the state of one open HTTP connection. Its fields are guarded by connections.mu.
 type connection struct {
-	waitsSince time.Time // for a request; zero while it serves one
-	spare      bool      // only serves health checks
+	waitsSince time.Time // when the connection became idle; zero while it is serving a request
+	spare      bool      // accepted over the connection limit, so it may only serve health checks
 }
 
-// connectionKey is the key of the connection in the context of its requests.
+// connectionKey is the context key under which a request stores its *connection.
 type connectionKey struct{}
 
-// add adds a connection. If there are too many, it closes the one that has waited for a request for longest. If none
-// waits, the new one is a spare one. It returns false if there is no room for that either.
+// add registers a new connection, and returns false if the caller must close it instead.
+//
+// At the connection limit, add evicts the connection that has been idle longest. If none can be evicted, the new
+// connection gets one of a few extra slots that only serve health checks.
 func (s *connections) add(conn net.Conn, log *slog.Logger) (*connection, bool) {
 	s.mu.Lock()
 	a := core.Admit(s.open, s.idlest)
@@ -39,19 +41,22 @@ func (s *connections) add(conn net.Conn, log *slog.Logger) (*connection, bool) {
 		s.open[conn] = c
 	}
 	s.mu.Unlock()
+
 	if a.Full {
 		if times, due := s.full.Happened(); due {
 			log.LogAttrs(context.Background(), slog.LevelWarn, "too many HTTP connections",
 				slog.String("addr", conn.RemoteAddr().String()), slog.Int("limit", core.MaxConnections), slog.Int("times", times))
 		}
 	}
+
 	if a.Evicted != nil {
 		_ = a.Evicted.Close()
 	}
 	return c, !a.Refused
 }
 
-// idlest returns the connection that makes room for another one, nil if all are in use. The caller has the lock.
+// idlest picks the connection to evict, which is the connection that has been idle longest. It returns nil if none has
+// been idle long enough. The caller must hold s.mu.
 func (s *connections) idlest() (idlest net.Conn) {
 	now := time.Now()
 	longest := core.UnusedAfter
@@ -63,13 +68,14 @@ func (s *connections) idlest() (idlest net.Conn) {
 	return idlest
 }
 
-// changed notes whether a connection waits for a request.
+// changed records that a connection has become active or idle, or has closed.
 func (s *connections) changed(conn net.Conn, state http.ConnState) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	c := s.open[conn]
 	switch {
-	case c == nil: // it was closed to make room
+	case c == nil: // the connection was evicted or never admitted
 	case state == http.StateActive:
 		c.waitsSince = time.Time{}
 	case state == http.StateIdle:
@@ -79,19 +85,21 @@ func (s *connections) changed(conn net.Conn, state http.ConnState) {
 	}
 }
 
-// isSpare reports whether a request came on a spare connection and there is still no room for it.
+// isSpare reports whether a request arrived on a connection that was accepted over the limit. Such a connection becomes
+// a regular connection as soon as the server is within the limit again.
 func (s *connections) isSpare(r *http.Request) bool {
 	c, ok := r.Context().Value(connectionKey{}).(*connection)
 	if !ok {
 		return false
 	}
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	c.spare = c.spare && !core.HasRoom(len(s.open))
 	return c.spare
 }
 
-// roomCheck refuses requests on spare connections that are not health checks.
+// roomCheck is middleware that allows only health checks on connections that were accepted over the connection limit.
 type roomCheck struct {
 	next        http.Handler
 	connections *connections
@@ -109,7 +117,8 @@ func (g *roomCheck) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	g.next.ServeHTTP(w, r)
 }
 
-// connContext is called with each new connection, before its goroutine starts.
+// connContext registers a new connection, or closes it if the server is full. net/http calls it before starting the
+// connection's goroutine.
 func (h *Server) connContext(ctx context.Context, conn net.Conn) context.Context {
 	c, ok := h.connections.add(conn, h.api.log)
 	if !ok {
@@ -118,19 +127,22 @@ func (h *Server) connContext(ctx context.Context, conn net.Conn) context.Context
 	return context.WithValue(ctx, connectionKey{}, c)
 }
 
-// connState follows the connections. Serve calls it with StateNew before a connection has a goroutine, and that
-// goroutine calls it at its end.
+// connState tracks the state of each connection, and counts its goroutine so that Close can wait for it. net/http
+// reports StateNew before starting the goroutine, and the goroutine itself reports the last state.
 func (h *Server) connState(conn net.Conn, state http.ConnState) {
 	switch state {
 	case http.StateNew:
 		h.running.Add(1)
-		_ = conn.SetReadDeadline(time.Now().Add(headerDeadline)) // early patches of Go 1.26 wait for the first bytes without one
+		// Set a deadline ourselves, because early Go 1.26 releases wait forever for a connection's first bytes.
+		_ = conn.SetReadDeadline(time.Now().Add(headerDeadline))
 		return
 	case http.StateIdle:
-		_ = conn.SetReadDeadline(time.Time{}) // HTTP/2 would keep that deadline until its first request
+		// Clear the deadline that was set on accept. An HTTP/2 connection would keep it until its first request.
+		_ = conn.SetReadDeadline(time.Time{})
 	case http.StateClosed, http.StateHijacked:
 		h.running.Done()
 	default:
 	}
+
 	h.connections.changed(conn, state)
 }

@@ -8,14 +8,15 @@ import (
 	"github.com/goeventstore/eventstore/server/internal/held"
 )
 
-// Limits of bodies that nobody wants. A client also has to send 64 KiB in each second (held.IdleAfter).
+// These limits bound the effort spent on discarding an unread request body. The client must also keep sending at least
+// 64 KiB per second (held.IdleAfter).
 const (
 	maxDropped   = 256 << 20
 	dropDeadline = time.Minute
 )
 
-// bodyDropper reads what is left of the body of each request. Many clients read the reply only after they have sent the
-// whole body. If the server closed the connection before that, they would get a reset instead of the reply.
+// bodyDropper is middleware that discards the unread part of each request body. Many clients send the whole body before
+// they read the reply. If the server closed the connection first, they would see a reset instead of the reply.
 type bodyDropper struct{ next http.Handler }
 
 // ServeHTTP implements http.Handler.
@@ -24,17 +25,18 @@ func (d *bodyDropper) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	dropBody(w, r)
 }
 
-// dropBody reads the rest of a body, unless it is too long or the client waits for permission to send it. More calls do
-// nothing.
+// dropBody reads and discards the rest of a request body. It skips a body that is too large, or that the client will
+// only send after a 100 Continue. Calling it again for the same request does nothing.
 func dropBody(w http.ResponseWriter, r *http.Request) {
 	body := r.Body
 	if body == http.NoBody || r.ContentLength > maxDropped || r.Header.Get("Expect") != "" {
 		return
 	}
 	r.Body = http.NoBody
+
 	control := http.NewResponseController(w)
 	for begun, dropped := time.Now(), 0; dropped < maxDropped && time.Since(begun) < dropDeadline; dropped += held.Block {
-		_ = control.SetReadDeadline(time.Now().Add(held.IdleAfter)) // a failure shows in the next line
+		_ = control.SetReadDeadline(time.Now().Add(held.IdleAfter)) // if this fails, so does the read
 		if _, err := io.CopyN(io.Discard, body, held.Block); err != nil {
 			return
 		}

@@ -15,7 +15,7 @@ type ElectionHost interface {
 	Resign()
 }
 
-// electionRoutes returns the routes that real servers have from 20.6 on.
+// electionRoutes returns the routes that set a node's priority and make a leader resign. They exist from 20.6 on.
 func (a *api) electionRoutes() []route {
 	if !a.since(core.Generation20) {
 		return nil

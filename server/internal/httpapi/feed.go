@@ -15,8 +15,8 @@ import (
 	"github.com/goeventstore/eventstore/server/internal/store"
 )
 
-// feed is a page of events in the Atom format of a real server. The values of type any may be missing. call.complete
-// makes them null where a version has null.
+// feed is a page of events in EventStoreDB's Atom JSON format. Optional fields have type any, so that they can be
+// either omitted or null, depending on the emulated version.
 type feed struct {
 	Title        string      `json:"title"`
 	ID           string      `json:"id"`
@@ -44,7 +44,7 @@ type feedLink struct {
 
 func newLink(uri, relation string) feedLink { return feedLink{URI: uri, Relation: relation} }
 
-// feedEntry is an event, on a page or alone.
+// feedEntry is one event in Atom format. It is sent either as part of a feed or on its own.
 type feedEntry struct {
 	*richEntry
 	Title   string     `json:"title"`
@@ -52,12 +52,12 @@ type feedEntry struct {
 	Updated string     `json:"updated"`
 	Author  author     `json:"author"`
 	Summary string     `json:"summary"`
-	Retries any        `json:"retryCount,omitempty"` // how often a group has delivered the message before, from 20.6 on
+	Retries any        `json:"retryCount,omitempty"` // the message's earlier deliveries by its group, from 20.6 on
 	Content any        `json:"content,omitempty"`    // an *eventValue
 	Links   []feedLink `json:"links"`
 }
 
-// richEntry has the fields that ?embed=rich and higher values add to an entry.
+// richEntry holds the extra fields that a feed entry has when the client asks for ?embed=rich or more detail.
 type richEntry struct {
 	EventID        uuid.UUID `json:"eventId"`
 	Type           string    `json:"eventType"`
@@ -69,12 +69,12 @@ type richEntry struct {
 	IsJSON         bool      `json:"isJson"`
 	IsMetadata     bool      `json:"isMetaData"`
 	IsLinkMetadata bool      `json:"isLinkMetaData"`
-	IsRedacted     any       `json:"isRedacted,omitempty"` // from 23.10 on
+	IsRedacted     any       `json:"isRedacted,omitempty"` // present from 23.10 on
 	PositionNumber int64     `json:"positionEventNumber"`
 	PositionStream string    `json:"positionStreamId"`
 }
 
-// eventValue is an event with its data as JSON values.
+// eventValue is the JSON form of an event, with its data and metadata inlined as JSON values.
 type eventValue struct {
 	Stream   string          `json:"eventStreamId"`
 	Number   int64           `json:"eventNumber"`
@@ -84,7 +84,7 @@ type eventValue struct {
 	Metadata json.RawMessage `json:"metadata"`
 }
 
-// The values of ?embed=, which say how much of each event a page has.
+// The ?embed= parameter selects how much of each event a feed includes. These are its levels, from least to most.
 const (
 	embedNone = iota
 	embedContent
@@ -105,16 +105,19 @@ func (c *call) streamPage(stream string, p pageRequest) response {
 	if c.media == mediaDescription {
 		return c.description(stream)
 	}
+
 	m := messages.StreamRead{Stream: stream, From: -1, Backward: p.backward}
 	if ok := p.from == "" || p.from == "head" && p.backward; !ok {
 		if m.From, ok = parseNumber(p.from); !ok || m.From < 0 {
 			return badRequest("'%s' is not valid event number", p.from)
 		}
 	}
+
 	var ok bool
 	if m.Count, ok = p.size(); !ok {
 		return badRequest("'%s' is not valid count. Should be positive integer", p.count)
 	}
+
 	var refusal *response
 	if m.ResolveLinks, refusal = c.resolveLinks(); refusal == nil {
 		_, refusal = c.requireLeader()
@@ -122,6 +125,7 @@ func (c *call) streamPage(stream string, p pageRequest) response {
 	if refusal != nil {
 		return *refusal
 	}
+
 	defer c.build()()
 	r := c.node.Reader(c.user)
 	page, events := r.ReadStreamPage(&m)
@@ -131,6 +135,7 @@ func (c *call) streamPage(stream string, p pageRequest) response {
 	case c.notModified(page.Last):
 		return response{status: http.StatusNotModified, media: mediaPlain}
 	}
+
 	f, atEnd := c.streamFeed(&m, &page, events)
 	header := c.cacheHeaders(stream)
 	if atEnd {
@@ -139,7 +144,7 @@ func (c *call) streamPage(stream string, p pageRequest) response {
 	return response{status: http.StatusOK, media: c.media, header: header, body: dotnet.EncodeIndented(c.complete(f))}
 }
 
-// readFailure returns the reply to a read that failed.
+// readFailure converts the result of a failed stream read to an HTTP response.
 func readFailure(result messages.ReadStreamResult, text string) response {
 	switch result {
 	case messages.ReadStreamNoStream:
@@ -157,18 +162,20 @@ func serverError(text string) response {
 	return response{status: http.StatusInternalServerError, reason: text, media: mediaPlain}
 }
 
-// streamFeed returns the feed of a page, and whether the page may change later.
+// streamFeed builds the feed for a page of a stream. It also reports whether later appends may change the page.
 func (c *call) streamFeed(m *messages.StreamRead, p *messages.StreamPage, events []messages.ResolvedEvent) (f *feed, changes bool) {
 	self := c.url("/streams/" + escaped(m.Stream))
 	f = &feed{
 		Title: "Event stream '" + m.Stream + "'", ID: self, Stream: m.Stream, Author: feedAuthor, Updated: updatedTime(events, 0),
 		Entries: c.entries(events, !m.Backward), HeadOfStream: p.EndOfStream,
 	}
+
 	count := int64(m.Count)
 	at := func(from int64, way string) string {
 		return self + "/" + strconv.FormatInt(from, 10) + "/" + way + "/" + strconv.FormatInt(count, 10)
 	}
 	f.Links = []feedLink{newLink(self, "self"), newLink(self+"/head/backward/"+strconv.FormatInt(count, 10), "first")}
+
 	from := m.From
 	var next, previous int64
 	var older bool
@@ -183,11 +190,12 @@ func (c *call) streamFeed(m *messages.StreamRead, p *messages.StreamPage, events
 		next, previous = from-count, min(from, p.Last)+1
 		older = !p.EndOfStream && next >= 0
 	} else {
-		end := from + count // it may overflow
+		end := from + count // can overflow, which the next line checks
 		changes = end >= from && p.Last+1 < end
 		next, previous = from-1, min(end-1, p.Last)+1
 		older, newer = next >= 0, !p.EndOfStream || len(events) > 0
 	}
+
 	if older {
 		f.Links = append(f.Links, newLink(at(0, "forward"), "last"), newLink(at(next, "backward"), "next"))
 	}
@@ -198,7 +206,7 @@ func (c *call) streamFeed(m *messages.StreamRead, p *messages.StreamPage, events
 	return f, changes
 }
 
-// updatedTime returns the creation time of an event of a page, or the year 1 if there is no such event.
+// updatedTime returns the formatted creation time of events[i], or the zero time if there is no such event.
 func updatedTime(events []messages.ResolvedEvent, i int) string {
 	if i >= 0 && i < len(events) && events[i].HasEvent {
 		return events[i].Event.CreatedTime().Format(timeFormat)
@@ -206,7 +214,7 @@ func updatedTime(events []messages.ResolvedEvent, i int) string {
 	return time.Time{}.Format(timeFormat)
 }
 
-// entries returns the entries of a page, the newest event first.
+// entries converts events to feed entries, which are listed newest first. Set turned if events is oldest first.
 func (c *call) entries(events []messages.ResolvedEvent, turned bool) []feedEntry {
 	embed := c.embed()
 	all := make([]feedEntry, len(events))
@@ -229,12 +237,14 @@ func (c *call) entry(e *messages.ResolvedEvent, embed int, alone bool) feedEntry
 			stream, number = target, n
 		}
 	}
+
 	if embed > embedContent && e.HasEvent {
 		out.richEntry = newRichEntry(e, original, embed)
 	}
 	if (alone || embed == embedContent) && !e.HasLink && e.Event.ContentType == 1 {
 		out.Content = newEventValue(&e.Event)
 	}
+
 	self := c.url("/streams/" + escaped(stream) + "/" + strconv.FormatInt(number, 10))
 	out.Title, out.ID = strconv.FormatInt(number, 10)+"@"+stream, self
 	out.Updated = original.CreatedTime().Format(timeFormat)
@@ -242,7 +252,7 @@ func (c *call) entry(e *messages.ResolvedEvent, embed int, alone bool) feedEntry
 	return out
 }
 
-// newRichEntry returns the fields that embed adds to an entry.
+// newRichEntry builds the extra fields of a feed entry, with as much detail as the embed level asks for.
 func newRichEntry(e *messages.ResolvedEvent, original *messages.EventRecord, embed int) *richEntry {
 	r := &richEntry{
 		EventID: e.Event.ID, Type: e.Event.Type, Number: e.Event.Number, Stream: e.Event.Stream, IsJSON: e.Event.ContentType == 1,
@@ -251,6 +261,7 @@ func newRichEntry(e *messages.ResolvedEvent, original *messages.EventRecord, emb
 	if embed < embedBody {
 		return r
 	}
+
 	text := func(b []byte) (*string, bool) {
 		s, isObject := string(b), false
 		if embed >= embedPretty && firstNonSpace(b) == '{' {
@@ -261,6 +272,7 @@ func newRichEntry(e *messages.ResolvedEvent, original *messages.EventRecord, emb
 		}
 		return &s, isObject
 	}
+
 	if r.IsJSON {
 		r.Data, _ = text(e.Event.Data)
 	} else if embed == embedTryHarder {
@@ -277,12 +289,12 @@ func newRichEntry(e *messages.ResolvedEvent, original *messages.EventRecord, emb
 	return r
 }
 
-// indentForFeed indents JSON like a real server. It fails if the result would be much longer, because deeply nested
-// JSON gets many spaces.
+// indentForFeed pretty-prints JSON for a feed. It returns false if b is not JSON or would grow too much, as deeply
+// nested JSON does when it is indented.
 func indentForFeed(b []byte) (out []byte, ok bool) { return indented(b, 8*len(b)+4096) }
 
-// newEventValue returns an event with JSON data as values. Other data, and JSON that cannot be indented, become a
-// string.
+// newEventValue converts an event to its JSON form. JSON data and metadata are inlined. Other content, and JSON that
+// cannot be indented, is encoded as a string.
 func newEventValue(e *messages.EventRecord) *eventValue {
 	value := func(b []byte) json.RawMessage {
 		if e.ContentType == 1 && string(b) != "null" {
@@ -290,13 +302,14 @@ func newEventValue(e *messages.EventRecord) *eventValue {
 				return out
 			}
 		}
-		text, _ := json.Marshal(string(b)) // a string cannot fail
+		text, _ := json.Marshal(string(b)) // marshaling a string cannot fail
 		return text
 	}
 	return &eventValue{e.Stream, e.Number, e.Type, e.ID, value(e.Data), value(e.Metadata)}
 }
 
-// description replies with the media types of a stream, to requests that accept none of them.
+// description replies with a document that lists the media types in which a stream can be read. Clients get it if they
+// ask for it, or if they do not ask for a specific media type.
 func (c *call) description(stream string) response {
 	type form struct {
 		Href  string   `json:"href"`
@@ -308,6 +321,7 @@ func (c *call) description(stream string) response {
 		Stream form `json:"stream"`
 		Groups any  `json:"streamSubscription,omitempty"` // a []form
 	}
+
 	groupForms := c.null
 	if known := c.groups.AllStats(stream); len(known) > 0 {
 		forms := make([]form, len(known))
@@ -316,6 +330,7 @@ func (c *call) description(stream string) response {
 		}
 		groupForms = forms
 	}
+
 	answer := response{status: http.StatusOK, reason: "Description Document", media: mediaDescription, body: dotnet.EncodeIndented(struct {
 		Title       string `json:"title"`
 		Description string `json:"description"`
@@ -325,6 +340,7 @@ func (c *call) description(stream string) response {
 		"The description document will be presented when no accept header is present or it was requested",
 		links{form{path, []string{mediaDescription}}, form{path, []string{"application/atom+xml", mediaFeed}}, groupForms},
 	})}
+
 	switch accept := c.Header.Get("Accept"); {
 	case accept == "":
 		answer.status, answer.reason = http.StatusNotAcceptable, "We are unable to represent the stream in the format requested."
@@ -341,10 +357,10 @@ func (c *call) metadataEvent(number string) response {
 	return c.streamEvent(store.MetastreamPrefix+c.params[0], number)
 }
 
-// noEvent is the body of replies without an event.
+// noEvent is the empty JSON object that is sent when a read of a single event has no event to return.
 var noEvent = []byte("{}")
 
-// streamEvent replies with one event: by its number, or the last one for "head".
+// streamEvent replies with a single event of a stream. number is an event number, or "head" for the latest event.
 func (c *call) streamEvent(stream, number string) response {
 	m := messages.EventRead{Stream: stream, Number: -1}
 	if number != "head" {
@@ -353,6 +369,7 @@ func (c *call) streamEvent(stream, number string) response {
 			return badRequest("'%s' is not valid event number", number)
 		}
 	}
+
 	var refusal *response
 	if m.ResolveLinks, refusal = c.resolveLinks(); refusal == nil {
 		_, refusal = c.requireLeader()
@@ -360,6 +377,7 @@ func (c *call) streamEvent(stream, number string) response {
 	if refusal != nil {
 		return *refusal
 	}
+
 	defer c.build()()
 	r := c.node.Reader(c.user)
 	result, found, text := r.ReadEvent(&m)
@@ -387,6 +405,7 @@ func (c *call) eventAnswer(m *messages.EventRead, found core.Resolved) response 
 	case !e.HasEvent && e.HasLink:
 		return response{status: http.StatusNotFound, media: mediaPlain, body: noEvent}
 	}
+
 	answer := response{status: http.StatusOK, media: c.media, header: c.cacheHeaders(m.Stream)}
 	original := e.Event.Number
 	if e.HasLink {
@@ -398,8 +417,9 @@ func (c *call) eventAnswer(m *messages.EventRead, found core.Resolved) response 
 	case m.Number == -1:
 		answer.header = neverCached
 	}
+
 	switch {
-	case !e.HasEvent: // for missing metadata, a read reports success without an event
+	case !e.HasEvent: // reading the metadata of a stream that has none succeeds without an event
 		answer.body = noEvent
 	case c.media == mediaFeed:
 		entry := c.entry(&e, c.embed(), true)

@@ -2,7 +2,8 @@ package httpapi
 
 import "github.com/goeventstore/eventstore/server/internal/core"
 
-// complete puts null in the place of what is missing, in versions that have null there.
+// complete sets the missing fields of a feed to JSON null, if the emulated version writes nulls instead of omitting
+// fields. It modifies and returns f.
 func (c *call) complete(f *feed) *feed {
 	c.orNull(&f.Stream, &f.Self, &f.ETag)
 	c.completeLinks(f.Links)

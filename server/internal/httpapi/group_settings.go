@@ -9,7 +9,7 @@ import (
 	"github.com/goeventstore/eventstore/server/internal/groups"
 )
 
-// groupSettings has the settings of a group with their names in HTTP.
+// groupSettings is the JSON form of a persistent subscription group's settings.
 type groupSettings struct {
 	ResolveLinks     bool   `json:"resolveLinktos"`
 	StartFrom        int64  `json:"startFrom"`
@@ -28,13 +28,13 @@ type groupSettings struct {
 	Strategy         string `json:"namedConsumerStrategy"`
 }
 
-// defaultGroupSettings are the defaults of HTTP. Those of the TCP clients are different.
+// defaultGroupSettings supplies the settings that an HTTP request leaves out. TCP clients use different defaults.
 var defaultGroupSettings = groupSettings{
 	MessageTimeout: 10_000, MaxRetries: 10, LiveBuffer: 500, Buffer: 500, ReadBatch: 20, CheckpointAfter: 1000,
 	MinCheckpoint: 10, MaxCheckpoint: 500, MaxSubscribers: 10, Strategy: groups.RoundRobin,
 }
 
-// toSettings returns the settings for the group service.
+// toSettings converts the settings from their JSON form to the type that the group service uses.
 func (s *groupSettings) toSettings(stream, group string) *groups.Settings {
 	return &groups.Settings{
 		Stream: stream, Group: group, ResolveLinks: s.ResolveLinks, Statistics: s.ExtraStatistics, MessageTimeout: s.MessageTimeout,
@@ -49,6 +49,7 @@ func (c *call) fromSettings(s *groups.Settings) groupSettings {
 	if c.since(core.Generation2110) || s.Log != nil {
 		position = s.StartText()
 	}
+
 	return groupSettings{
 		ResolveLinks: s.ResolveLinks, StartFrom: s.StartFrom, StartPosition: position, MessageTimeout: s.MessageTimeout, ExtraStatistics: s.Statistics,
 		MaxRetries: s.MaxRetries, LiveBuffer: s.LiveBuffer, Buffer: s.Buffer, ReadBatch: s.ReadBatch,
@@ -57,8 +58,8 @@ func (c *call) fromSettings(s *groups.Settings) groupSettings {
 	}
 }
 
-// groupSettings reads settings from the body. Missing and zero fields have their defaults, and so has everything if the
-// body is not JSON.
+// groupSettings reads and validates a group's settings from the request body. Missing fields get their defaults. If the
+// body is not valid JSON, all fields do.
 func (c *call) groupSettings() (*groupSettings, *response) {
 	b, refusal := c.readBody(maxSmallBody)
 	if refusal != nil {
@@ -67,6 +68,7 @@ func (c *call) groupSettings() (*groupSettings, *response) {
 	if c.since(core.Generation20) {
 		return c.newerGroupSettings(b)
 	}
+
 	var given struct {
 		groupSettings
 		NamedConsumerStrategy *string `json:"namedConsumerStrategy"`
@@ -74,6 +76,8 @@ func (c *call) groupSettings() (*groupSettings, *response) {
 	if json.Unmarshal(b, &given) != nil {
 		given.groupSettings, given.NamedConsumerStrategy = groupSettings{}, nil
 	}
+
+	// Before 20.6, a zero also selects the default value.
 	s := given.groupSettings
 	for _, number := range []struct{ given, standard *int32 }{
 		{&s.MessageTimeout, &defaultGroupSettings.MessageTimeout},
@@ -90,6 +94,7 @@ func (c *call) groupSettings() (*groupSettings, *response) {
 			*number.given = *number.standard
 		}
 	}
+
 	switch name := given.NamedConsumerStrategy; {
 	case name == nil || *name == "" && s.PreferRoundRobin:
 		s.Strategy = defaultGroupSettings.Strategy
@@ -98,11 +103,12 @@ func (c *call) groupSettings() (*groupSettings, *response) {
 	default:
 		s.Strategy = *name
 	}
+
 	return c.checkedSettings(&s)
 }
 
-// newerGroupSettings is groupSettings for versions from 20.6 on. A field that is zero stays so, and only a missing one
-// has its default.
+// newerGroupSettings parses a group's settings by the rules of 20.6 and later. A missing field gets its default, but an
+// explicit zero is kept.
 func (c *call) newerGroupSettings(body []byte) (*groupSettings, *response) {
 	s := defaultGroupSettings
 	given := struct {
@@ -112,22 +118,26 @@ func (c *call) newerGroupSettings(body []byte) (*groupSettings, *response) {
 	if json.Unmarshal(body, &given) != nil {
 		s, given.StartPosition = defaultGroupSettings, nil
 	}
+
 	if s.Strategy == "" {
 		s.Strategy = groups.DispatchToSingle
 		if s.PreferRoundRobin {
 			s.Strategy = groups.RoundRobin
 		}
 	}
+
 	if given.StartPosition != nil && c.since(core.Generation2110) {
 		var ok bool
 		if s.StartFrom, ok = parseNumber(*given.StartPosition); !ok {
-			return nil, &response{status: http.StatusOK} // what a real server replies to a body that it cannot use
+			// EventStoreDB answers 200 to a body that it cannot use, so we do too.
+			return nil, &response{status: http.StatusOK}
 		}
 	}
+
 	return c.checkedSettings(&s)
 }
 
-// checkedSettings refuses settings that are not valid.
+// checkedSettings returns s if the settings are valid, and a 400 response if they are not.
 func (c *call) checkedSettings(s *groupSettings) (*groupSettings, *response) {
 	if reason := s.problem(); reason != "" {
 		refusal := badRequest("%s", reason)
@@ -136,7 +146,7 @@ func (c *call) checkedSettings(s *groupSettings) (*groupSettings, *response) {
 	return s, nil
 }
 
-// problem returns what is wrong with the settings, "" if they are valid.
+// problem returns a message that explains why the settings are invalid, or "" if they are valid.
 func (s *groupSettings) problem() string {
 	switch {
 	case s.Buffer <= 0:

@@ -13,7 +13,7 @@ import (
 	"github.com/goeventstore/eventstore/server/internal/quorum"
 )
 
-// groupStatus returns the status for a result.
+// groupStatus converts the result of a group operation to an HTTP status code.
 func (c *call) groupStatus(r groupservice.Result, success int) int {
 	switch r {
 	case groupservice.Success:
@@ -32,7 +32,7 @@ func (c *call) groupStatus(r groupservice.Result, success int) int {
 	return http.StatusInternalServerError
 }
 
-// groupConnection is a consumer of a group.
+// groupConnection is the JSON form of the statistics of one consumer in a group.
 type groupConnection struct {
 	From          string             `json:"from"`
 	User          string             `json:"username"`
@@ -45,7 +45,7 @@ type groupConnection struct {
 	Name          string             `json:"connectionName,omitempty"`
 }
 
-// groupMeasurement is one of the extra statistics of a group.
+// groupMeasurement is one entry in a consumer's "extraStatistics" list.
 type groupMeasurement struct {
 	Key   string `json:"key"`
 	Value int    `json:"value"`
@@ -56,6 +56,7 @@ func (a *api) groupRoutes() []route {
 	of := func(method, path string, serve func(*call) response, takes []string) route {
 		return route{method: method, path: path, consumes: takes, produces: jsonOnly, serve: serve}
 	}
+
 	change := allowed(operators,
 		of(http.MethodPut, group, (*call).createGroup, jsonOnly),
 		of(http.MethodPost, group, (*call).updateGroup, jsonOnly),
@@ -65,6 +66,7 @@ func (a *api) groupRoutes() []route {
 	if a.since(core.Generation20) {
 		change = append(change, allowed(operators, of(http.MethodPost, "/subscriptions/restart", (*call).restartGroups, nil))...)
 	}
+
 	routes := slices.Concat(
 		allowed(consume, a.messageRoutes(group)...),
 		allowed(signedIn,
@@ -77,10 +79,11 @@ func (a *api) groupRoutes() []route {
 	for i := range routes {
 		routes[i].serve = withGroups(routes[i].serve)
 	}
+
 	return append(routes, a.parkedRoutes()...)
 }
 
-// withGroups refuses requests while a new leader has not loaded its groups.
+// withGroups wraps a handler so that it replies with 503 while a newly elected leader is still loading its groups.
 func withGroups(serve func(*call) response) func(*call) response {
 	return func(c *call) response {
 		if c.host.State() == quorum.Master && !c.groups.Running() {
@@ -90,7 +93,8 @@ func withGroups(serve func(*call) response) func(*call) response {
 	}
 }
 
-// atLeader answers from the groups of the leader, because a real follower forwards the request.
+// atLeader wraps a handler so that it reads the leader's groups, even on a follower. This imitates EventStoreDB, where
+// a follower forwards the request to the leader.
 func atLeader(serve func(*call, *groupservice.Service) response) func(*call) response {
 	return func(c *call) response {
 		service := c.host.LeaderGroups()
@@ -101,20 +105,22 @@ func atLeader(serve func(*call, *groupservice.Service) response) func(*call) res
 	}
 }
 
-// changeGroup calls change, waits for the result and replies with it.
+// changeGroup starts an asynchronous operation on a group, waits for it to finish and replies with its result.
 func (c *call) changeGroup(success int, t messageType, change func(done groupservice.Done), header ...string) response {
 	type outcome struct {
 		result groupservice.Result
 		reason string
 	}
-	known := make(chan outcome, 1) // so that the writer does not block
+	known := make(chan outcome, 1) // buffered, so that reporting the result never blocks the log writer
 	change(func(result groupservice.Result, reason string) { known <- outcome{result, reason} })
+
 	var o outcome
 	select {
 	case o = <-known:
 	case <-c.node.RepliesEnded():
 		return response{status: http.StatusServiceUnavailable}
 	}
+
 	return c.json(c.groupStatus(o.result, success), struct {
 		ID     uuid.UUID           `json:"correlationId"`
 		Reason string              `json:"reason"`
@@ -128,6 +134,7 @@ func (c *call) createGroup() response {
 	if refusal != nil {
 		return *refusal
 	}
+
 	return c.changeGroup(http.StatusCreated, typeGroupCreated, func(done groupservice.Done) {
 		c.groups.Create(c.user, s.toSettings(c.params[0], c.params[1]), done)
 	}, c.groupLocation()...)
@@ -138,13 +145,14 @@ func (c *call) updateGroup() response {
 	if refusal != nil {
 		return *refusal
 	}
+
 	return c.changeGroup(http.StatusOK, typeGroupUpdated, func(done groupservice.Done) {
 		c.groups.Update(c.user, s.toSettings(c.params[0], c.params[1]), done)
 	}, c.groupLocation()...)
 }
 
-// groupLocation returns the Location header of replies to create and update requests. The names are not escaped, as on
-// a real server.
+// groupLocation returns the Location header for a created or updated group. EventStoreDB does not escape the stream and
+// group names in this header, so neither do we.
 func (c *call) groupLocation() []string {
 	return []string{"Location", c.url("/subscriptions/" + c.params[0] + "/" + c.params[1])}
 }
@@ -155,7 +163,8 @@ func (c *call) deleteGroup() response {
 	})
 }
 
-// replayParked sends the parked messages of a group again. ?stopAt=n limits them, as in versions from 20 on.
+// replayParked redelivers a group's parked messages. As in EventStoreDB 20 and later, ?stopAt=n limits the replay to
+// the messages before number n in the parked stream.
 func (c *call) replayParked() response {
 	stopAt := int64(-1)
 	if given := c.URL.Query().Get("stopAt"); given != "" {
@@ -164,12 +173,13 @@ func (c *call) replayParked() response {
 			return response{status: http.StatusBadRequest, reason: "stopAt should be a properly formed number"}
 		}
 	}
+
 	return c.changeGroup(http.StatusOK, typeGroupReplayed, func(done groupservice.Done) {
 		done(c.groups.Replay(c.user, c.params[0], c.params[1], stopAt))
 	})
 }
 
-// groupLinks has the addresses of a group.
+// groupLinks holds the URLs that replies about a group link to.
 type groupLinks struct {
 	parked, messages, info, replay string
 }
@@ -183,7 +193,7 @@ func (c *call) groupLinks(s *groups.Settings) groupLinks {
 	}
 }
 
-// listGroups replies with all groups, or those of a stream.
+// listGroups replies with a summary of each group. If the path names a stream, only that stream's groups are listed.
 func (c *call) listGroups(service *groupservice.Service) response {
 	type summary struct {
 		Links     []hrefRel `json:"links"`
@@ -198,6 +208,7 @@ func (c *call) listGroups(service *groupservice.Service) response {
 		Connections int `json:"connectionCount"`
 		InFlight    int `json:"totalInFlightMessages"`
 	}
+
 	all := []summary{}
 	stream := ""
 	if len(c.params) > 0 {
@@ -213,14 +224,15 @@ func (c *call) listGroups(service *groupservice.Service) response {
 			g.Total, c.groupPositions(g), len(g.Consumers), c.totalInFlight(g),
 		})
 	}
+
 	if len(c.params) > 0 && len(all) == 0 {
 		return c.json(http.StatusNotFound, all)
 	}
 	return c.json(http.StatusOK, all)
 }
 
-// groupPositions has the last checkpoint of a group, and the last event that it knows. From 21.6 on they are strings too,
-// which are null for "none", and the number is then 0. A group on $all has positions as its strings in each dialect.
+// groupPositions reports a group's progress in JSON replies: its last checkpoint and the last event that it has seen.
+// From 21.6 on, each value is also sent as a string. For a group on $all, every version sends log positions as strings.
 type groupPositions struct {
 	LastProcessed     int64 `json:"lastProcessedEventNumber"`
 	LastProcessedText any   `json:"lastCheckpointedEventPosition,omitempty"`
@@ -233,6 +245,8 @@ func (c *call) groupPositions(g *groups.Stats) groupPositions {
 	if !c.since(core.Generation2110) && g.Settings.Log == nil {
 		return p
 	}
+
+	// In replies that have the string fields, a missing position is reported as the number 0 and a null string.
 	if p.LastProcessed = max(g.Checkpoint, 0); g.CheckpointText != "" {
 		p.LastProcessedText = g.CheckpointText
 	}
@@ -242,7 +256,8 @@ func (c *call) groupPositions(g *groups.Stats) groupPositions {
 	return p
 }
 
-// totalInFlight returns the number of outstanding messages, and from 20.6 on without those that were taken over HTTP.
+// totalInFlight returns the number of messages that were delivered but not yet acknowledged. From 20.6 on, messages
+// fetched over HTTP do not count.
 func (c *call) totalInFlight(g *groups.Stats) int {
 	if !c.since(core.Generation20) {
 		return g.InFlight
@@ -250,7 +265,7 @@ func (c *call) totalInFlight(g *groups.Stats) int {
 	return g.SlotsInUse()
 }
 
-// anonymousName is the user name of a consumer without credentials.
+// anonymousName is the user name reported for a consumer that did not authenticate.
 const anonymousName = "anonymous"
 
 func (c *call) groupInfo(service *groupservice.Service) response {
@@ -258,6 +273,7 @@ func (c *call) groupInfo(service *groupservice.Service) response {
 	if !ok {
 		return response{status: http.StatusNotFound, media: mediaJSON}
 	}
+
 	links := c.groupLinks(&g.Settings)
 	connections := []groupConnection{}
 	for i := range g.Consumers {
@@ -271,6 +287,7 @@ func (c *call) groupInfo(service *groupservice.Service) response {
 		}
 		connections = append(connections, connection)
 	}
+
 	var outstanding, parked any
 	if c.since(core.Generation20) {
 		outstanding = g.InFlight
@@ -278,6 +295,7 @@ func (c *call) groupInfo(service *groupservice.Service) response {
 	if c.since(core.Generation2110) || g.Settings.Log != nil {
 		parked = service.ParkedCount(c.params[0], c.params[1])
 	}
+
 	return c.json(http.StatusOK, struct {
 		Links         []hrefRel     `json:"links"`
 		Config        groupSettings `json:"config"`

@@ -7,15 +7,16 @@ import (
 	"strings"
 )
 
-// escaped escapes a string for use as a segment of a path.
+// escaped escapes a string for use as a URL path segment.
 func escaped(text string) string { return strings.ReplaceAll(url.QueryEscape(text), "+", "%20") }
 
-// indented indents JSON like a real server. It returns false if the text is not JSON, or if the result is longer than
-// limit.
+// indented pretty-prints JSON the way EventStoreDB does. It returns false if text is not valid JSON, or if the result
+// exceeds limit bytes.
 func indented(text []byte, limit int) (out []byte, ok bool) {
 	if !json.Valid(text) {
 		return nil, false
 	}
+
 	depth := 0
 	line := func() {
 		out = append(out, '\n')
@@ -23,6 +24,7 @@ func indented(text []byte, limit int) (out []byte, ok bool) {
 			out = append(out, "  "...)
 		}
 	}
+
 	for i := 0; i < len(text) && len(out) <= limit; i++ {
 		switch b := text[i]; b {
 		case ' ', '\t', '\r', '\n':
@@ -60,7 +62,7 @@ func indented(text []byte, limit int) (out []byte, ok bool) {
 	return out, len(out) <= limit
 }
 
-// firstNonSpace returns the first byte that is not a space, 0 if there is none.
+// firstNonSpace returns the first byte of text that is not JSON whitespace, or 0 if there is none.
 func firstNonSpace(text []byte) byte {
 	for _, b := range text {
 		if b != ' ' && b != '\t' && b != '\r' && b != '\n' {

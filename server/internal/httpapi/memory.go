@@ -11,26 +11,31 @@ import (
 	"github.com/goeventstore/eventstore/server/internal/held"
 )
 
-// readBody reads the body of the request, which may have limit bytes. Its memory counts until the request is served.
+// readBody reads a request body of at most limit bytes, or returns the error response to send. A large body counts
+// against the server's memory limit until the handler returns.
 func (c *call) readBody(limit int64) ([]byte, *response) {
 	tooLarge := &response{status: http.StatusRequestEntityTooLarge}
 	if c.ContentLength > limit {
 		return nil, tooLarge
 	}
-	c.Header.Del("Expect") // the client sends the body from now on
+
+	c.Header.Del("Expect") // the read below sends 100 Continue, so the client is no longer waiting for it
 	b, err := io.ReadAll(io.LimitReader(c.Body, min(limit+1, held.Block)))
 	if err == nil && len(b) == held.Block {
 		size := c.ContentLength
 		if size < 0 {
 			size = limit
 		}
+
 		var ok bool
 		c.received, ok = c.memory.BeginWithin(c.Context().Done(), size, func() { _ = c.control.SetReadDeadline(time.Now()) })
 		if !ok {
 			return nil, &response{status: http.StatusServiceUnavailable, reason: reasonNoMemory}
 		}
+
 		b, err = c.readBlocks(b, limit)
 	}
+
 	switch {
 	case errors.Is(err, os.ErrDeadlineExceeded):
 		return nil, &response{status: http.StatusRequestTimeout}
@@ -42,7 +47,7 @@ func (c *call) readBody(limit int64) ([]byte, *response) {
 	return b, nil
 }
 
-// readBlocks appends the rest of a large body to its first block. It stops after more than limit bytes.
+// readBlocks reads the rest of a large request body and appends it to b. It stops early once b exceeds limit bytes.
 func (c *call) readBlocks(b []byte, limit int64) ([]byte, error) {
 	b = slices.Grow(b, int(max(c.ContentLength-int64(len(b)), 0))+held.Block)
 	for int64(len(b)) <= limit {
@@ -62,22 +67,25 @@ func (c *call) readBlocks(b []byte, limit int64) ([]byte, error) {
 	return b, nil
 }
 
-// reasonNoMemory refuses a request while other clients do not send or read theirs.
+// reasonNoMemory is the error text sent when other clients' large transfers have used up the memory limit.
 const reasonNoMemory = "Too many large requests and replies are in progress. Try again later."
 
-// writeBody sends the body of a reply. It returns false if there is no memory for it, and nothing was sent.
+// writeBody sends the status and body of a reply. If the body does not fit within the server's memory limit, it sends
+// nothing and returns false.
 func (a *api) writeBody(w http.ResponseWriter, status int, body []byte) bool {
 	if len(body) <= held.Block {
 		w.WriteHeader(status)
 		_, _ = w.Write(body)
 		return true
 	}
+
 	control := http.NewResponseController(w)
 	t, ok := a.memory.Begin(int64(len(body)), func() { _ = control.SetWriteDeadline(time.Now()) })
 	if !ok {
 		return false
 	}
 	defer t.End()
+
 	w.WriteHeader(status)
 	for block := range slices.Chunk(body, held.Block) {
 		if _, err := w.Write(block); err != nil {
@@ -88,10 +96,11 @@ func (a *api) writeBody(w http.ResponseWriter, status int, body []byte) bool {
 	return true
 }
 
-// maxBuilding bounds how many pages are read and encoded at once. None of them waits for a client.
+// maxBuilding limits how many pages of events are read and encoded at once. Building a page never waits on a client, so
+// a slow client cannot hold up other requests.
 const maxBuilding = 4
 
-// build waits until the server can build a page. The caller calls done when the page is built.
+// build blocks until the server has a free slot for building a page of events. Call done to release the slot.
 func (c *call) build() (done func()) {
 	c.building <- struct{}{}
 	return func() { <-c.building }

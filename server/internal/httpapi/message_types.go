@@ -2,8 +2,8 @@ package httpapi
 
 import "github.com/goeventstore/eventstore/server/internal/core"
 
-// messageType is a type of the messages that a real server has inside. Many of its documents have the number of this
-// type, which is another one in each version.
+// messageType identifies one of EventStoreDB's internal message types. Many of its JSON replies include a numeric ID
+// for the type, so our replies do too. The IDs differ between versions.
 type messageType int
 
 const (
@@ -21,15 +21,16 @@ const (
 	typeProjectionConfig
 )
 
-// messageNumbers has the numbers of a type: in 4.1, and since 20.6, 21.6, 22.6 and 23.10. The label is there since
-// 23.10.
+// messageNumbers holds the numeric ID of one message type in 4.1, and from 20.6, 21.6, 22.6 and 23.10 on. Replies
+// include the label only from 23.10 on.
 type messageNumbers struct {
 	before20, since20, since2110, since226, since2310 int
 	label                                             string
 }
 
-// messageTypes has the numbers of recorded servers. Those of projections are not known for 20.10. They are taken to be
-// as far behind those of users as in later versions.
+// messageTypes lists the message type IDs recorded from real servers.
+//
+// The projection IDs for 20.10 are a guess. We assume the same offset from the user IDs as in later versions.
 var messageTypes = [...]messageNumbers{
 	typePing:              {177, 105, 112, 113, 123, "Http"},
 	typeUserUpdate:        {50, 228, 236, 238, 259, "Other"},
@@ -45,7 +46,7 @@ var messageTypes = [...]messageNumbers{
 	typeProjectionConfig:  {308, 293, 301, 303, 324, "Projections"},
 }
 
-// messageID has the last fields of a document that a real server makes of a message.
+// messageID is embedded in JSON replies to add the fields in which EventStoreDB reports its internal message type.
 type messageID struct {
 	Number int    `json:"msgTypeId"`
 	Label  string `json:"label,omitempty"`

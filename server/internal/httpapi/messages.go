@@ -16,20 +16,20 @@ import (
 	"github.com/goeventstore/eventstore/server/internal/groupservice"
 )
 
-// mediaMessages is the media type of the messages of a group. A real server also offers XML.
+// mediaMessages is the media type in which a group's messages are served. EventStoreDB also offers XML, but we do not.
 const mediaMessages = "application/vnd.eventstore.competingatom+json"
 
-// mediaMessagesXML is the other one. A stream with groups lists both.
+// mediaMessagesXML is the XML media type for a group's messages. We list it in stream descriptions but never serve it.
 const mediaMessagesXML = "application/vnd.eventstore.competingatom+xml"
 
 const (
 	maxMessages = 100
-	// maxMessageBytes bounds the messages of one reply. Their JSON is larger.
+	// maxMessageBytes limits the total size of the messages in one reply, measured before they are encoded as JSON.
 	maxMessageBytes = 16 << 20
 )
 
-// messageRoutes returns the routes that read messages of a group, and ack or nak them one by one or many at once. They
-// come before the routes whose last segment is a fixed word in the place of {count}.
+// messageRoutes returns the routes that fetch, ack and nack a group's messages. The last matching route wins, so
+// register these before routes such as /info, which the {count} variable would also match.
 func (a *api) messageRoutes(group string) []route {
 	of := func(method, path, media string, serve func(*call) response) route {
 		return route{method: method, path: group + path, produces: []string{media}, serve: serve}
@@ -42,6 +42,7 @@ func (a *api) messageRoutes(group string) []route {
 			of(http.MethodPost, path+"/{id}", mediaJSON, func(c *call) response { return c.ackMessages(c.params[2:], nak) }),
 		}
 	}
+
 	return slices.Concat(
 		[]route{
 			of(http.MethodGet, "", mediaMessages, func(c *call) response { return c.readMessages("1") }),
@@ -52,7 +53,7 @@ func (a *api) messageRoutes(group string) []route {
 	)
 }
 
-// readMessages replies with messages of a group. The group sends them to others if they are not acked in time.
+// readMessages hands out up to count messages of a group. The group redelivers a message that is not acked in time.
 func (c *call) readMessages(count string) response {
 	n, err := strconv.ParseInt(count, 10, 32)
 	if err != nil {
@@ -61,10 +62,12 @@ func (c *call) readMessages(count string) response {
 	if n < 1 || n > maxMessages {
 		return badRequest("Message count must be an integer between 1 and %d 'count' ='%d'", maxMessages, n)
 	}
+
 	stream, group := c.params[0], c.params[1]
 	if !c.node.Access.Allowed(c.user, stream, access.Read) {
 		return response{status: http.StatusUnauthorized, media: c.media}
 	}
+
 	defer c.build()()
 	taken, ok := c.groups.Take(stream, group, int(n), maxMessageBytes)
 	if !ok {
@@ -74,6 +77,7 @@ func (c *call) readMessages(count string) response {
 		}
 		return answer
 	}
+
 	f, err := c.messagesFeed(stream, group, int(n), taken)
 	if err != nil {
 		return serverError(core.TextReadFailed)
@@ -81,7 +85,7 @@ func (c *call) readMessages(count string) response {
 	return response{status: http.StatusOK, media: c.media, body: dotnet.EncodeIndented(c.complete(f))}
 }
 
-// messagesFeed returns a feed of messages, the newest first. Each has the addresses to ack and nak it.
+// messagesFeed builds a feed of a group's messages, newest first. Each entry has links to ack and nack its message.
 func (c *call) messagesFeed(stream, group string, count int, taken []groups.Taken) (*feed, error) {
 	events := make([]messages.ResolvedEvent, len(taken))
 	ids := make([]string, len(taken))
@@ -94,12 +98,14 @@ func (c *call) messagesFeed(stream, group string, count int, taken []groups.Take
 		if followed != nil {
 			link = followed.Encoded
 		}
+
 		var err error
 		if events[i], err = core.DecodeResolved(event, link, new(messages.Names)); err != nil {
 			return nil, err
 		}
 		ids[i] = taken[i].Record.ID.String()
 	}
+
 	self := c.url("/subscriptions/" + escaped(stream) + "/" + escaped(group))
 	f := &feed{
 		Title: "Messages for '" + stream + "/" + group + "'", ID: self, Author: feedAuthor,
@@ -110,7 +116,8 @@ func (c *call) messagesFeed(stream, group string, count int, taken []groups.Take
 		f.Links = append(f.Links, newLink(self+"/ack"+all, "ackAll"), newLink(self+"/nack"+all, "nackAll"))
 	}
 	f.Links = append(f.Links, newLink(self+"/"+strconv.Itoa(count), "previous"), newLink(self, "self"))
-	slices.Reverse(ids) // the entries are in this order
+
+	slices.Reverse(ids) // match the order of the entries, which is newest first
 	for i, id := range ids {
 		e := &f.Entries[i]
 		if c.since(core.Generation20) {
@@ -121,14 +128,14 @@ func (c *call) messagesFeed(stream, group string, count int, taken []groups.Take
 	return f, nil
 }
 
-// nakActions has the values of ?action=. All others mean Unknown.
+// nakActions maps the ?action= parameter of a nack request to an action. Any other value means Unknown.
 var nakActions = map[string]groups.Action{"park": groups.Park, "retry": groups.Retry, "skip": groups.Skip, "stop": groups.Stop}
 
-// nakText is the reason that is stored with a message that was parked by HTTP.
+// nakText is the reason recorded with a message that a nack request over HTTP has parked.
 const nakText = "Nacked from HTTP"
 
-// ackMessages acks or naks messages. As on a real server, no permission is needed, and unknown messages or groups are not an
-// error.
+// ackMessages acks or nacks the messages with the given IDs. As in EventStoreDB, an unknown message or group is not an
+// error. Only the router checks permissions, so versions before 5.0 require none.
 func (c *call) ackMessages(texts []string, nak bool) response {
 	ids := make([]uuid.UUID, len(texts))
 	for i, text := range texts {
@@ -137,8 +144,9 @@ func (c *call) ackMessages(texts []string, nak bool) response {
 			return response{status: http.StatusBadRequest, reason: "messageid should be a properly formed guid"}
 		}
 	}
+
 	key := []byte(groupservice.Key(c.params[0], c.params[1]))
-	nobody := messages.ID(uuid.New()) // the messages do not belong to a consumer, so no slot becomes free
+	nobody := messages.ID(uuid.New()) // a random consumer ID, so that no real consumer has a slot freed
 	if nak {
 		c.groups.Nak(key, nobody, ids, nakActions[strings.ToLower(c.URL.Query().Get("action"))], nakText)
 	} else {

@@ -25,22 +25,23 @@ type Identity struct {
 	advertised        Advertise
 }
 
-// Advertise has the host and the ports that other machines connect to. A zero field stands for the value in the
-// addresses that the node listens on.
+// Advertise has the host and ports that other machines should connect to. A zero field defaults to the corresponding
+// part of the node's listening address.
 type Advertise struct {
 	Host              string
 	HTTPPort, TCPPort int
 }
 
-// Advertised returns the identity as clients on other machines have to see it.
+// Advertised returns the identity with the addresses that clients on other machines should use.
 func (n Identity) Advertised() Identity {
 	if host := n.advertised.Host; host != "" {
 		n.TCP.IP, n.Secure.IP, n.HTTP.IP = host, host, host
 	}
+
 	n.HTTP.Port = cmp.Or(n.advertised.HTTPPort, n.HTTP.Port)
 	if n.TCP.Port != 0 {
 		n.TCP.Port = cmp.Or(n.advertised.TCPPort, n.TCP.Port)
-	} else { // the dialect has TLS on the TCP port
+	} else { // the emulated version serves TLS on its only TCP port
 		n.Secure.Port = cmp.Or(n.advertised.TCPPort, n.Secure.Port)
 	}
 	return n
@@ -60,17 +61,17 @@ func (e Endpoint) String() string { return net.JoinHostPort(e.IP, strconv.Itoa(e
 
 func newNodeIdentity(cfg *Config) Identity {
 	n := Identity{
-		Instance: uuid.New(), epoch: uuid.New(), // not by Config.NewID, which only the writer may call
+		Instance: uuid.New(), epoch: uuid.New(), // only the log writer may call Config.NewID
 		TCP: endpointOf(cfg.TCPURL), Secure: endpointOf(cfg.SecureURL), HTTP: endpointOf(cfg.URL), projectionsSystem: cfg.Projections != nil,
 		advertised: cfg.Advertise,
 	}
-	if cfg.Dialect.TLS { // the address is the same, but its port is the secure one
+	if cfg.Dialect.TLS { // the TCP port uses TLS, so report it as the secure port
 		n.Secure, n.TCP.Port = n.TCP, 0
 	}
 	return n
 }
 
-// endpointOf parses an address with a scheme.
+// endpointOf extracts the host and port from an address such as "tcp://127.0.0.1:1113".
 func endpointOf(address string) Endpoint {
 	_, hostPort, _ := strings.Cut(address, "://")
 	host, port, _ := net.SplitHostPort(hostPort)
@@ -82,6 +83,7 @@ func (a *api) nodeRoutes() []route {
 	get := func(path string, serve func(*call) response) route {
 		return route{method: http.MethodGet, path: path, serve: serve, produces: jsonOnly}
 	}
+
 	return slices.Concat(
 		[]route{
 			{method: http.MethodGet, path: "/ping", serve: servePing},
@@ -102,7 +104,7 @@ func (a *api) nodeRoutes() []route {
 	)
 }
 
-// The reply to GET /ping.
+// These strings make up the reply to GET /ping.
 const (
 	pingText  = "Ping request successfully handled"
 	pingBegin = `<?xml version="1.0" encoding="utf-8"?><TextMessage `
@@ -111,7 +113,7 @@ const (
 	namesXSI  = `xmlns:xsi="http://www.w3.org/2001/XMLSchema-instance"`
 )
 
-// pingMedia has these media types in the order in which a real server tries them.
+// pingMedia lists the media types that GET /ping offers, in EventStoreDB's order of preference.
 var pingMedia = []string{mediaJSON, "text/xml", "application/xml", mediaPlain}
 
 func servePing(c *call) response {
@@ -119,6 +121,7 @@ func servePing(c *call) response {
 	if media == "" {
 		return response{status: http.StatusNotAcceptable, reason: reasonNoSuchFormat}
 	}
+
 	answer := response{status: http.StatusOK, media: media}
 	switch {
 	case media == mediaJSON:
@@ -136,9 +139,10 @@ func servePing(c *call) response {
 	return answer
 }
 
-// serveLive replies like versions from 20.6 on. From 24.6 on, for which the dialect 23.10 stands too, liveCode selects
-// the status, because some load balancers accept only 200.
+// serveLive answers liveness probes with 204, as EventStoreDB does from 20.6 on.
 func serveLive(c *call) response {
+	// Some load balancers accept only 200, so EventStoreDB 24.6 lets ?liveCode= choose the status. We support that in
+	// the 23.10 dialect, which also covers 24.6.
 	status, err := strconv.Atoi(c.URL.Query().Get("liveCode"))
 	if err != nil || status < http.StatusOK || status > maxStatus || !c.since(core.Generation2310) {
 		status = http.StatusNoContent
@@ -148,7 +152,8 @@ func serveLive(c *call) response {
 
 const maxStatus = 599
 
-// ready reports whether the node serves requests. Real servers do not have this route.
+// ready answers readiness probes: 200 if the node can serve requests, and 503 if not. This route is our own extension
+// to EventStoreDB's API.
 func (c *call) ready() response {
 	if c.node.IsShuttingDown() {
 		return response{status: http.StatusServiceUnavailable, media: mediaPlain, body: []byte("shutting down\n")}
@@ -164,6 +169,7 @@ func (c *call) info() response {
 	if c.since(core.Generation20) {
 		return c.newerInfo(state)
 	}
+
 	mode := "None"
 	if c.identity.projectionsSystem {
 		mode = "System"
@@ -175,7 +181,7 @@ func (c *call) info() response {
 	}{c.dialect.Version(), state, mode})
 }
 
-// newerInfo is info for versions from 20.6 on.
+// newerInfo replies to GET /info in the format of 20.6 and later.
 func (c *call) newerInfo(state string) response {
 	type features struct {
 		Projections bool `json:"projections"`
@@ -184,12 +190,14 @@ func (c *call) newerInfo(state string) response {
 	}
 	type authentication struct {
 		Type       string `json:"type"`
-		Properties []int  `json:"properties"` // null, or empty in KurrentDB
+		Properties []int  `json:"properties"` // an empty list in KurrentDB, and null in EventStoreDB
 	}
+
 	database, how := "", authentication{Type: "internal"}
 	if c.dialect.Kurrent {
 		database, how.Properties = c.dialect.Version(), []int{}
 	}
+
 	return c.json(http.StatusOK, struct {
 		Database       string         `json:"dbVersion,omitempty"`
 		Version        string         `json:"esVersion"`
@@ -199,7 +207,7 @@ func (c *call) newerInfo(state string) response {
 	}{database, c.dialect.Version(), state, features{c.identity.projectionsSystem, true, c.atomPub}, how})
 }
 
-// member is an entry of the gossip document.
+// member is the JSON form of one cluster node in the reply to GET /gossip.
 type member struct {
 	InstanceID            uuid.UUID `json:"instanceId"`
 	TimeStamp             string    `json:"timeStamp"`
@@ -220,11 +228,11 @@ type member struct {
 	EpochNumber        int       `json:"epochNumber"`
 	EpochID            uuid.UUID `json:"epochId"`
 	NodePriority       int       `json:"nodePriority"`
-	IsReadOnlyReplica  *bool     `json:"isReadOnlyReplica,omitempty"` // in versions that have read-only replicas
-	Version            string    `json:"esVersion,omitempty"`         // from 23.10 on
+	IsReadOnlyReplica  *bool     `json:"isReadOnlyReplica,omitempty"` // omitted by versions without read-only replicas
+	Version            string    `json:"esVersion,omitempty"`         // present from 23.10 on
 }
 
-// httpPorts has the HTTP addresses in versions whose nodes are masters and slaves.
+// httpPorts holds a node's HTTP addresses in the gossip format of older versions, which say "master" and "slave".
 type httpPorts struct {
 	InternalHTTPIP   string `json:"internalHttpIp"`
 	InternalHTTPPort int    `json:"internalHttpPort"`
@@ -232,9 +240,9 @@ type httpPorts struct {
 	ExternalHTTPPort int    `json:"externalHttpPort"`
 }
 
-// httpEndPoint has the HTTP address in versions whose nodes are leaders and followers.
+// httpEndPoint holds a node's HTTP address in the gossip format of newer versions, which say "leader" and "follower".
 type httpEndPoint struct {
-	InternalIP   string `json:"internalHttpEndPointIp,omitempty"` // in KurrentDB
+	InternalIP   string `json:"internalHttpEndPointIp,omitempty"` // only KurrentDB sends this
 	InternalPort int    `json:"internalHttpEndPointPort,omitempty"`
 	IP           string `json:"httpEndPointIp"`
 	Port         int    `json:"httpEndPointPort"`
@@ -254,13 +262,14 @@ type gossipDocument struct {
 	Port    int      `json:"serverPort"`
 }
 
-// newGossipMember returns an entry with the fields that do not change while the node runs.
+// newGossipMember starts a node's gossip entry with its state, addresses and version. The caller fills in the rest.
 func newGossipMember(d *core.Rules, identity *Identity, state string) member {
 	n := identity.Advertised()
 	m := member{
 		State: state, InternalTCPIP: n.TCP.IP, InternalTCPPort: n.TCP.Port, ExternalTCPIP: n.TCP.IP, ExternalTCPPort: n.TCP.Port,
 		InternalSecureTCPPort: n.Secure.Port, ExternalSecureTCPPort: n.Secure.Port,
 	}
+
 	if d.LeaderNames {
 		m.httpEndPoint, m.IsReadOnlyReplica = &httpEndPoint{IP: n.HTTP.IP, Port: n.HTTP.Port}, new(bool)
 		if d.Kurrent {
@@ -275,14 +284,15 @@ func newGossipMember(d *core.Rules, identity *Identity, state string) member {
 	return m
 }
 
-// timeFormat is how .NET writes a time in UTC: with 7 digits after the second and without trailing zeros.
+// timeFormat matches how .NET formats a UTC time: up to 7 fractional digits, without trailing zeros.
 const timeFormat = "2006-01-02T15:04:05.9999999Z07:00"
 
-// statistics returns the statistics of a real server that exist here too.
+// statistics returns the data for GET /stats. It covers the subset of EventStoreDB's statistics that applies here.
 func (a *api) statistics() map[string]any {
 	v := a.node.View()
 	memory := []metrics.Sample{{Name: "/memory/classes/total:bytes"}, {Name: "/sched/goroutines:goroutines"}}
 	metrics.Read(memory)
+
 	return map[string]any{
 		"proc": map[string]any{
 			"startTime":    a.started.UTC().Format(timeFormat),
@@ -317,6 +327,7 @@ func (c *call) stats() response {
 		}
 		found = below
 	}
+
 	if strings.EqualFold(c.URL.Query().Get("group"), "false") {
 		flat := make(map[string]any)
 		flatten(flat, "", found)
@@ -327,7 +338,7 @@ func (c *call) stats() response {
 
 var cacheForASecond = []string{"Cache-Control", "max-age=1, public", "Vary", "Accept"}
 
-// flatten copies the leaves of a tree to a map. Their keys are the names on the path, joined by dashes.
+// flatten copies the leaves of nested maps into one flat map. Each key is the leaf's path, joined by dashes.
 func flatten(to map[string]any, prefix string, tree map[string]any) {
 	for name, value := range tree {
 		if below, ok := value.(map[string]any); ok {
@@ -338,7 +349,7 @@ func flatten(to map[string]any, prefix string, tree map[string]any) {
 	}
 }
 
-// tcpStats replies with the connections of TCP clients.
+// tcpStats replies with statistics for each open TCP client connection.
 func (c *call) tcpStats() response {
 	type connection struct {
 		Remote   string `json:"remoteEndPoint"`
@@ -347,6 +358,7 @@ func (c *call) tcpStats() response {
 		External bool   `json:"isExternalConnection"`
 		Secure   bool   `json:"isSslConnection"`
 	}
+
 	all := []connection{}
 	for _, one := range c.host.Connections() {
 		all = append(all, connection{one.Remote, one.Local, one.Received, true, false})

@@ -7,12 +7,13 @@ import (
 	"github.com/goeventstore/eventstore/server/internal/groupservice"
 )
 
-// parkedRoutes returns the routes that read the parked messages of a group. Versions from 20.6 on have them, also
-// without AtomPub.
+// parkedRoutes returns the routes that read a group's parked messages. They exist from 20.6 on, even if AtomPub is
+// disabled.
 func (a *api) parkedRoutes() []route {
 	if !a.since(core.Generation20) {
 		return nil
 	}
+
 	of := func(way string, backward bool) route {
 		return route{
 			method: http.MethodGet, path: "/subscriptions/viewparkedmessages/{stream}/{group}/{from}/" + way + "/{count}",
@@ -26,7 +27,7 @@ func (a *api) parkedRoutes() []route {
 	return []route{of("backward", true), of("forward", false)}
 }
 
-// restartGroups ends all groups and begins them again.
+// restartGroups stops all persistent subscription groups and starts them again.
 func (c *call) restartGroups() response {
 	if err := c.groups.Restart(); err != nil {
 		return serverError(core.TextReadFailed)

@@ -8,19 +8,21 @@ import (
 	"github.com/goeventstore/eventstore/server/internal/projections"
 )
 
-// projectionQueries has what the system projections are told. The others are told nothing.
+// projectionQueries maps a system projection to the query text that the API reports for it. A projection that is not
+// listed has an empty query.
 var projectionQueries = map[string]string{
 	"$by_category":        "first\r\n-",
 	"$stream_by_category": "first\r\n-",
 	"$by_correlation_id":  `{"correlationIdProperty":"$correlationId"}`,
 }
 
-// projectionQuery replies with the query of a projection, and with ?config=yes also with how it is run.
+// projectionQuery replies with a projection's query text. With ?config=yes, it adds the projection's configuration.
 func (c *call) projectionQuery(p *projections.State) response {
 	query := projectionQueries[p.Name]
 	if config := strings.ToLower(c.URL.Query().Get("config")); config != "yes" && config != "true" && config != "1" {
 		return response{status: http.StatusOK, media: "application/javascript", header: neverCached, body: []byte(query)}
 	}
+
 	type options struct {
 		Folds bool `json:"definesFold"`
 		Links bool `json:"includeLinks,omitempty"`
@@ -41,6 +43,7 @@ func (c *call) projectionQuery(p *projections.State) response {
 	type output struct {
 		Result string `json:"resultStreamName"`
 	}
+
 	answer := struct {
 		messageID
 		Name  string `json:"name"`

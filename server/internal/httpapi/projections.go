@@ -9,11 +9,13 @@ import (
 	"github.com/goeventstore/eventstore/server/internal/projections"
 )
 
-// projectionRoutes returns the routes of projections. A server without projections has none, as a real one.
+// projectionRoutes returns the routes that manage projections. As in EventStoreDB, these routes do not exist if
+// projections are disabled.
 func (a *api) projectionRoutes() []route {
 	if a.projector == nil {
 		return nil
 	}
+
 	get := func(path string, serve func(*call) response) route {
 		return route{method: http.MethodGet, path: path, serve: serve, produces: jsonOnly}
 	}
@@ -31,6 +33,7 @@ func (a *api) projectionRoutes() []route {
 			return nil
 		}
 	}
+
 	forUsers := allowed(signedIn,
 		get("/projections/any", list), get("/projections/all-non-transient", list), get("/projections/continuous", list),
 		get("/projections/onetime", none), get("/projections/transient", none),
@@ -40,13 +43,14 @@ func (a *api) projectionRoutes() []route {
 		one("/statistics", func(c *call, p *projections.State) response {
 			return c.projectionList([]projections.State{*p})
 		}),
-		// The results of a system projection are in its streams, so these have no body.
+		// These two routes reply with an empty body, because a system projection writes its results to streams.
 		one("/state", (*call).projectionState), one("/result", (*call).projectionState),
 		route{method: http.MethodGet, path: "/projection/{name}/query", serve: ofProjection((*call).projectionQuery)},
 		command("enable", turn(true)), command("disable", turn(false)), command("abort", turn(false)), command("reset", a.projector.Reset),
 		route{method: http.MethodPost, path: "/projections/continuous", consumes: anyMedia, serve: refuseScript},
 		route{method: http.MethodPut, path: "/projection/{name}/query", consumes: anyMedia, serve: refuseScript},
 	)
+
 	forOperators := allowed(operators,
 		one("/config", (*call).projectionConfig),
 		route{method: http.MethodDelete, path: "/projection/{name}", produces: jsonOnly, serve: ofProjection((*call).deleteProjection)},
@@ -56,10 +60,11 @@ func (a *api) projectionRoutes() []route {
 			method: http.MethodPost, path: "/projections/restart", consumes: anyMedia, produces: jsonOnly, allow: operators, serve: (*call).restartProjections,
 		})
 	}
+
 	return slices.Concat(forUsers, forOperators)
 }
 
-// refuseScript replies to a request that has a query in JavaScript.
+// refuseScript rejects a request to create or update a JavaScript projection, which this server cannot run.
 func refuseScript(*call) response {
 	const text = "The embedded server has only the system projections. Use a real server for projections in JavaScript."
 	return response{status: http.StatusNotImplemented, media: mediaPlain, body: []byte(text)}
@@ -67,7 +72,8 @@ func refuseScript(*call) response {
 
 var neverCached = []string{"Cache-Control", "max-age=0, no-cache, must-revalidate", "Vary", "Accept"}
 
-// ofProjection returns a handler that finds the projection in the path and calls serve.
+// ofProjection returns a handler that looks up the projection named in the path and passes it to serve. The handler
+// replies with 404 if there is no such projection.
 func ofProjection(serve func(*call, *projections.State) response) func(*call) response {
 	return func(c *call) response {
 		known := c.projector.States()
@@ -82,13 +88,13 @@ func ofProjection(serve func(*call, *projections.State) response) func(*call) re
 
 var noProjection = response{status: http.StatusNotFound, media: mediaPlain, body: []byte("Not Found")}
 
-// deleteRefused is the reply to a request to delete a projection.
+// deleteRefused is the error that an administrator gets for trying to delete a system projection.
 var deleteRefused = response{
 	status: http.StatusInternalServerError, reason: "Failed", media: mediaPlain,
 	body: []byte("We currently don't allow for the deletion of System Projections."),
 }
 
-// projectionItem is a projection in a reply.
+// projectionItem is the JSON form of a projection's status and statistics.
 type projectionItem struct {
 	CoreProcessingTime int64   `json:"coreProcessingTime"`
 	Version            int64   `json:"version"`
@@ -109,7 +115,7 @@ type projectionItem struct {
 	StateURL           string  `json:"stateUrl"`
 	ResultURL          string  `json:"resultUrl"`
 	QueryURL           string  `json:"queryUrl"`
-	ResultStreamURL    any     `json:"resultStreamUrl,omitempty"` // a system projection has none
+	ResultStreamURL    any     `json:"resultStreamUrl,omitempty"` // always null or omitted
 	EnableURL          string  `json:"enableCommandUrl"`
 	DisableURL         string  `json:"disableCommandUrl"`
 	CheckpointStatus   string  `json:"checkpointStatus"`
@@ -119,7 +125,7 @@ type projectionItem struct {
 }
 
 func (c *call) projectionItem(p *projections.State) projectionItem {
-	url := c.url("/projection/" + p.Name) // the names need no escaping
+	url := c.url("/projection/" + p.Name) // system projection names need no escaping
 	return projectionItem{
 		Version: p.Version, Epoch: p.Epoch, EffectiveName: p.Name, Partitions: 1, Status: p.Status(), Name: p.Name, Mode: "Continuous",
 		Position: p.Position.String(), Progress: p.Progress, LastCheckpoint: p.Checkpoint.String(), Events: p.Events,
@@ -135,6 +141,7 @@ func (c *call) projectionList(list []projections.State) response {
 	for i := range list {
 		items = append(items, c.projectionItem(&list[i]))
 	}
+
 	return c.json(http.StatusOK, struct {
 		Projections []projectionItem `json:"projections"`
 	}{items}, neverCached...)
@@ -156,15 +163,17 @@ func (c *call) projectionConfig(*projections.State) response {
 	}{c.messageID(typeProjectionConfig), true, 4000, 10_000_000, 5000, 500}, neverCached...)
 }
 
-// projectionCommand returns a handler that changes the projection in the path. Only administrators may do this.
+// projectionCommand returns a handler that runs do on the projection named in the path. Only administrators may use it.
 func projectionCommand(do func(projection string) error) func(*call) response {
 	return ofProjection(func(c *call, p *projections.State) response {
 		if !c.user.IsAdmin() {
 			return notAuthorized
 		}
+
 		if err := do(p.Name); err != nil {
 			return response{status: http.StatusServiceUnavailable, media: mediaPlain, body: []byte(err.Error())}
 		}
+
 		return c.json(http.StatusOK, struct {
 			messageID
 			Name string `json:"name"`
@@ -182,7 +191,7 @@ const textRestarting = "Restarting"
 
 var notAuthorized = response{status: http.StatusUnauthorized, reason: "Not Authorized", media: mediaPlain, body: []byte("Not authorized")}
 
-// deleteProjection refuses the request, because system projections cannot be deleted.
+// deleteProjection always fails, because this server has only system projections, which cannot be deleted.
 func (c *call) deleteProjection(*projections.State) response {
 	if !c.user.IsAdmin() {
 		return notAuthorized

@@ -9,17 +9,20 @@ import (
 	"github.com/goeventstore/eventstore/server/internal/store"
 )
 
-// since reports whether the server behaves like a version of this generation or a later one.
+// since reports whether the server emulates EventStoreDB generation g or a later generation.
 func (a *api) since(g core.Generation) bool { return a.dialect.Generation >= g }
 
-// A right says who may use a route in versions from 20.6 on. In older versions the function of the route checks what is
-// needed, in 5.0 after levelOf.
+// A right reports whether the user who made a request may use a route.
+//
+// From 20.6 on, the router checks the route's allow field. For older versions, each handler does its own checks, and
+// 5.0 also has a role check in the router.
 type right func(*call) bool
 
-// levelOf returns who may use a route in versions from 5.0.2 to 5.0.12, nil for everybody. They look only at the roles
-// of the user, and forget that for pages that are read forward.
+// levelOf returns the permission that EventStoreDB 5.0.2 to 5.0.12 require for a route, or nil if the route is public.
+// These versions look only at the user's roles.
 func levelOf(r *route) right {
 	switch resource := r.segments[1]; {
+	// EventStoreDB 5.0 omits the check for pages that are read forward, so we do too.
 	case resource == "streams" && !strings.Contains(r.path, "/forward/"):
 		return signedIn
 	case resource == "users" && r.path != "/users/$current" && !strings.HasSuffix(r.path, "/change-password"):
@@ -34,7 +37,7 @@ func levelOf(r *route) right {
 	return nil
 }
 
-// allowed adds a permission to routes that have none.
+// allowed makes the routes require permission r. A route that already has a permission keeps it.
 func allowed(r right, routes ...route) []route {
 	for i := range routes {
 		if routes[i].allow == nil {
@@ -44,34 +47,35 @@ func allowed(r right, routes ...route) []route {
 	return routes
 }
 
-// These permissions need a user, or one with a role.
+// These permissions require an authenticated user, an operator and an administrator, respectively.
 func signedIn(c *call) bool  { return c.user != nil }
 func operators(c *call) bool { return c.user.IsOperator() }
 func admins(c *call) bool    { return c.user.IsAdmin() }
 
-// self is the permission to change a password. Administrators do not have it.
+// self allows only the user whose login is in the path. It guards password changes, so even an administrator cannot use
+// that route for another account.
 func self(c *call) bool { return c.user != nil && c.user.Login == c.params[0] }
 
-// endpoints is the permission to read statistics.
+// endpoints reports whether the user may read the server's statistics.
 func endpoints(c *call) bool { return c.user != nil || !c.dialect.NoAnonymous }
 
-// consume is the permission to take, ack and nak messages of a group.
+// consume reports whether the user may fetch, ack and nack the messages of a persistent subscription.
 func consume(c *call) bool {
 	return c.user != nil && c.node.Access.Allowed(c.user, c.params[0], access.Read)
 }
 
-// onStream returns the permission that the access list of a stream gives.
+// onStream returns a check that the ACL of the stream in the request's path grants r to the user.
 func onStream(r access.Right) right {
 	return func(c *call) bool { return c.node.Access.Allowed(c.user, c.params[0], r) }
 }
 
-// onMetadata returns the same for the metadata of the stream.
+// onMetadata returns a check that the user has access r to the metadata of the stream in the request's path.
 func onMetadata(r access.Right) right {
 	return func(c *call) bool { return c.node.Access.Allowed(c.user, store.MetastreamPrefix+c.params[0], r) }
 }
 
-// readAll is the permission to read all streams.
+// readAll reports whether the user may read $all.
 func readAll(c *call) bool { return c.node.Access.Allowed(c.user, access.AllStreams, access.Read) }
 
-// noRight is the reply to a user without the permission for a route.
+// noRight is the reply when a user lacks the permission that a route requires.
 var noRight = response{status: http.StatusUnauthorized, noChallenge: true}

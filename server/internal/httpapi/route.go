@@ -27,12 +27,12 @@ import (
 	"github.com/goeventstore/eventstore/server/internal/users"
 )
 
-// api replies to requests.
+// api routes HTTP requests and holds the state that all handlers share.
 type api struct {
 	node      *core.Node
 	users     *users.Service
 	groups    *groupservice.Service
-	projector *projections.Projector // nil without projections
+	projector *projections.Projector // nil if projections are disabled
 	host      Host
 	dialect   *core.Rules
 	log       *slog.Logger
@@ -40,49 +40,51 @@ type api struct {
 	routes    []route
 	identity  Identity
 	started   time.Time
-	atomPub   bool         // streams are served
-	null      any          // stands for a missing value in JSON: null from 21.6 on; before, such a value is left out
-	hashes    maphash.Seed // for the ETags of versions from 20.6 on
+	atomPub   bool         // whether the stream routes are enabled
+	null      any          // encodes a missing JSON value: omitted before 21.6, null since
+	hashes    maphash.Seed // seeds the hash in ETags, from 20.6 on
 	memory    *held.Memory
-	building  chan struct{} // has an element for each page that is being built
+	building  chan struct{} // a semaphore that limits how many pages are built at once
 }
 
-// route is one method of one resource. If several routes match a path, the last one is used. So a route with a fixed
-// segment comes after one with a variable in its place.
+// route maps an HTTP method and a path pattern to a handler. If several routes match a request, the last wins. A route
+// with a literal segment must therefore be listed after a route with a variable in the same position.
 type route struct {
 	method, path string
 	serve        func(*call) response
-	consumes     []string // the accepted media types of the body; nil accepts all
-	produces     []string // the media types of the reply, the default first; nil for one without a choice
-	allow        right    // nil for everybody
-	segments     []string // of the path
+	consumes     []string // the media types allowed for the request body; nil allows any
+	produces     []string // the media types offered for the reply, default first; nil skips negotiation
+	allow        right    // who may use the route from 20.6 on; nil allows everyone
+	segments     []string // the path, split at its slashes
 }
 
-// call is a request with what was found out about it.
+// call is the argument of every handler: a request, plus the results of authenticating and routing it.
 type call struct {
 	*http.Request
 	*api
 	user   *access.User // nil for an anonymous user
 	params []string     // the values of the variables in the path
-	media  string       // of the reply
-	body   string       // of the body of the request
+	media  string       // the media type negotiated for the reply
+	body   string       // the media type of the request body
 
 	control  *http.ResponseController
-	received *held.Transfer // the body of the request, nil for a small one
+	received *held.Transfer // the memory reserved for the request body; nil if the body is small
 }
 
-// response is the reply to a request. The reason is that of a real server, although clients should not depend on it.
+// response describes the HTTP reply that a handler wants to send.
 type response struct {
-	status    int
-	reason    string // in the status line, or over HTTP/2 in the body; "" stands for the standard one
-	media     string // "" sends no Content-Type
-	header    []string
+	status int
+	// reason replaces the standard reason phrase if it is not empty. We use EventStoreDB's phrases, although clients
+	// should not depend on them. HTTP/2 has no status line, so there the reason of an error can become the body.
+	reason    string
+	media     string   // the Content-Type; "" omits the header
+	header    []string // alternating header names and values
 	body      []byte
-	afterSend func()                      // is called when the reply was sent; may be nil
-	stream    func(w http.ResponseWriter) // sends the whole reply in place of the fields above; may be nil
+	afterSend func()                      // if set, runs after the reply has been sent
+	stream    func(w http.ResponseWriter) // if set, writes the whole reply, and the other fields are ignored
 
-	noChallenge bool // a 401 does not say how to sign in
-	explained   bool // from 23.10 on, the reason is the body
+	noChallenge bool // omit the WWW-Authenticate header from a 401 reply
+	explained   bool // send the reason as the body when emulating 23.10 or later
 }
 
 // Media types that several resources use.
@@ -93,22 +95,21 @@ const (
 
 var jsonOnly = []string{mediaJSON}
 
-// anyMedia accepts every media type of a body, but not a request without one.
+// anyMedia marks a route that requires a Content-Type header but accepts any media type in it.
 var anyMedia = []string{"*/*"}
 
-// Reasons that several resources use, and the challenge of a 401.
+// These are EventStoreDB's reason phrases for unsupported media types, and its WWW-Authenticate header values.
 const (
 	reasonNoSuchFormat = "Requested URI is not available in requested format"
 	reasonBadMediaType = "Invalid or missing Content-Type"
 	basicChallenge     = `BasicCustom realm="ES"`
-	newerChallenge     = `X-Basic realm="ESDB"` // for wrong credentials, from 20.6 on
+	newerChallenge     = `X-Basic realm="ESDB"` // sent for wrong credentials, from 20.6 on
 )
 
-// Limits of requests, and of replies that are written without the http package.
 const (
-	maxSmallBody   = 64 << 10
-	maxCredentials = 8 << 10
-	hijackDeadline = 10 * time.Second
+	maxSmallBody   = 64 << 10         // limits request bodies that contain settings or a user account
+	maxCredentials = 8 << 10          // limits the combined length of login and password
+	hijackDeadline = 10 * time.Second // limits the time to write a reply to a hijacked connection
 )
 
 func newAPI(side *Server, cfg *Config) *api {
@@ -121,11 +122,13 @@ func newAPI(side *Server, cfg *Config) *api {
 	if a.since(core.Generation2110) {
 		a.null = json.RawMessage("null")
 	}
+
 	a.routes = slices.Concat([]route{backupRoute()}, a.nodeRoutes(), a.userRoutes(), a.groupRoutes(), a.projectionRoutes(), a.scavengeRoutes(),
 		a.electionRoutes())
 	if a.atomPub {
 		a.routes = append(a.routes, a.streamRoutes()...)
 	}
+
 	for i := range a.routes {
 		a.routes[i].segments = strings.Split(a.routes[i].path, "/")
 	}
@@ -139,6 +142,7 @@ func (a *api) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		answer.stream(w)
 		return
 	}
+
 	a.send(w, r, &answer)
 	if answer.afterSend != nil {
 		_ = http.NewResponseController(w).Flush() // the client may have closed the connection
@@ -146,12 +150,14 @@ func (a *api) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// answer checks a request in the order of a real server, and calls the function of its route.
+// answer authenticates, routes and validates a request, then calls its handler. The checks run in EventStoreDB's order,
+// so that a request with several problems gets the same status from both servers.
 func (a *api) answer(w http.ResponseWriter, r *http.Request) response {
 	u, refusal := a.authenticate(r)
 	if refusal != nil {
 		return *refusal
 	}
+
 	matches := a.match(r)
 	if len(matches) == 0 {
 		return response{status: http.StatusNotFound}
@@ -159,6 +165,7 @@ func (a *api) answer(w http.ResponseWriter, r *http.Request) response {
 	if r.Method == http.MethodOptions {
 		return response{status: http.StatusOK}
 	}
+
 	var found *match
 	for i := range matches {
 		if matches[i].method == r.Method {
@@ -168,8 +175,10 @@ func (a *api) answer(w http.ResponseWriter, r *http.Request) response {
 	if found == nil {
 		return response{status: http.StatusMethodNotAllowed}
 	}
+
 	c := &call{Request: r, api: a, user: u, params: found.params, control: http.NewResponseController(w)}
 	defer func() { c.received.End() }()
+
 	if found.consumes != nil {
 		c.body, _, _ = mime.ParseMediaType(r.Header.Get("Content-Type"))
 		if !slices.Contains(found.consumes, c.body) && (c.body == "" || !slices.Equal(found.consumes, anyMedia)) {
@@ -181,6 +190,7 @@ func (a *api) answer(w http.ResponseWriter, r *http.Request) response {
 			return response{status: http.StatusNotAcceptable, reason: reasonNoSuchFormat}
 		}
 	}
+
 	if found.allow != nil && a.since(core.Generation20) && !found.allow(c) {
 		return noRight
 	}
@@ -189,10 +199,11 @@ func (a *api) answer(w http.ResponseWriter, r *http.Request) response {
 			return response{status: http.StatusUnauthorized}
 		}
 	}
+
 	return found.serve(c)
 }
 
-// match is a route and the values of the variables in its path.
+// match is a route that fits a request's path, with the values that the path gives to the route's variables.
 type match struct {
 	*route
 	params []string
@@ -207,6 +218,7 @@ func (a *api) match(r *http.Request) (found []match) {
 		}
 		segments[i] = plain
 	}
+
 	for i := range a.routes {
 		if vars, ok := a.routes[i].matches(segments); ok {
 			found = append(found, match{&a.routes[i], vars})
@@ -219,6 +231,7 @@ func (r *route) matches(segments []string) (vars []string, ok bool) {
 	if len(segments) != len(r.segments) {
 		return nil, false
 	}
+
 	for i, want := range r.segments {
 		switch {
 		case !strings.HasPrefix(want, "{"):
@@ -234,10 +247,11 @@ func (r *route) matches(segments []string) (vars []string, ok bool) {
 	return vars, true
 }
 
-// formats has the values of ?format=, which has precedence over the Accept header.
+// formats maps the values of the ?format= parameter to media types. The parameter overrides the Accept header.
 var formats = map[string]string{"json": mediaJSON, "xml": "text/xml", "text": mediaPlain, "atom": "application/atom+xml"}
 
-// choose returns the media type of the reply, "" if the client accepts none of them.
+// choose picks the media type of the reply from the types that a route offers. It returns "" if the client accepts none
+// of them.
 func choose(r *http.Request, gives []string) string {
 	if format := r.URL.Query().Get("format"); format != "" {
 		if media := formats[strings.ToLower(format)]; slices.Contains(gives, media) {
@@ -245,6 +259,7 @@ func choose(r *http.Request, gives []string) string {
 		}
 		return ""
 	}
+
 	accept := r.Header.Get("Accept")
 	if accept == "" {
 		return gives[0]
@@ -260,17 +275,17 @@ func choose(r *http.Request, gives []string) string {
 	return ""
 }
 
-// mediaByWeight returns the media types of an Accept header, the most wanted first. As on a real server, a type after a
-// space is ignored.
+// mediaByWeight returns the media types in an Accept header, most preferred first.
 func mediaByWeight(accept string) []string {
 	type weighted struct {
 		media  string
 		weight float64
 	}
+
 	var all []weighted
 	for part := range strings.SplitSeq(accept, ",") {
 		if strings.HasPrefix(part, " ") {
-			continue
+			continue // EventStoreDB ignores a media type that follows a space, so we do too
 		}
 		media, parameters, _ := mime.ParseMediaType(part)
 		weight := 1.0
@@ -279,6 +294,7 @@ func mediaByWeight(accept string) []string {
 		}
 		all = append(all, weighted{media, weight})
 	}
+
 	slices.SortStableFunc(all, func(a, b weighted) int { return cmp.Compare(b.weight, a.weight) })
 	media := make([]string, len(all))
 	for i := range all {
@@ -287,8 +303,8 @@ func mediaByWeight(accept string) []string {
 	return media
 }
 
-// authenticate returns the user of a request, nil for an anonymous one. Headers other than Basic authentication are
-// ignored. Wrong credentials are refused even if the resource needs none.
+// authenticate identifies the user from a request's Basic credentials, and ignores other authentication schemes. An
+// anonymous request has a nil user. Wrong credentials are rejected even if the resource is public.
 func (a *api) authenticate(r *http.Request) (*access.User, *response) {
 	login, password, ok := r.BasicAuth()
 	if !ok {
@@ -297,6 +313,7 @@ func (a *api) authenticate(r *http.Request) (*access.User, *response) {
 	if len(login)+len(password) > maxCredentials {
 		return nil, a.wrongCredentials()
 	}
+
 	u, err := a.users.SignIn(dotnet.DecodeUTF8(login), dotnet.DecodeUTF8(password))
 	switch {
 	case err == nil:
@@ -306,6 +323,7 @@ func (a *api) authenticate(r *http.Request) (*access.User, *response) {
 	case errors.Is(err, users.ErrOtherLogin):
 		return nil, &response{status: http.StatusInternalServerError}
 	}
+
 	a.log.LogAttrs(r.Context(), slog.LevelError, "cannot read user account", slog.Any("err", err))
 	return nil, &response{status: http.StatusServiceUnavailable}
 }
@@ -318,15 +336,15 @@ func (a *api) wrongCredentials() *response {
 	return refusal
 }
 
-// url returns the address of a resource of this server, with the host name that the client uses.
+// url turns a path into an absolute URL, using the host name that the client connected to.
 func (c *call) url(path string) string { return c.server.scheme + c.Host + path }
 
-// json returns a reply in JSON.
+// json returns a response with v as its JSON body. header lists alternating names and values.
 func (c *call) json(status int, v any, header ...string) response {
 	return response{status: status, media: mediaJSON, header: header, body: dotnet.EncodeIndented(v)}
 }
 
-// send writes a reply.
+// send writes a handler's response to the client.
 func (a *api) send(w http.ResponseWriter, r *http.Request, answer *response) {
 	header := w.Header()
 	for i := 0; i+1 < len(answer.header); i += 2 {
@@ -335,7 +353,8 @@ func (a *api) send(w http.ResponseWriter, r *http.Request, answer *response) {
 	if answer.status == http.StatusUnauthorized && !answer.noChallenge && header.Get("Www-Authenticate") == "" {
 		header.Set("Www-Authenticate", basicChallenge)
 	}
-	header["Content-Type"] = nil // stops the http package from guessing it
+
+	header["Content-Type"] = nil // keeps net/http from guessing a content type
 	switch {
 	case answer.explained && a.since(core.Generation2310):
 		header.Set("Content-Type", mediaPlain)
@@ -343,38 +362,42 @@ func (a *api) send(w http.ResponseWriter, r *http.Request, answer *response) {
 	case answer.media != "":
 		header.Set("Content-Type", answer.media+"; charset=utf-8")
 	}
+
 	if answer.reason != "" && answer.reason != http.StatusText(answer.status) {
 		if hijacker, ok := w.(http.Hijacker); ok {
 			dropBody(w, r)
 			a.sendRaw(hijacker, answer, header)
 			return
 		}
-		if answer.isRefusalWithoutText() { // HTTP/2 has no status line
+		if answer.isRefusalWithoutText() { // HTTP/2 has no status line, so send the reason as the body
 			header.Set("Content-Type", mediaPlain+"; charset=utf-8")
 			answer.body = []byte(answer.reason)
 		}
 	}
+
 	if !a.writeBody(w, answer.status, answer.body) {
 		clear(header)
 		a.send(w, r, &response{status: http.StatusServiceUnavailable, reason: reasonNoMemory})
 	}
 }
 
-// isRefusalWithoutText reports whether the reply is a failure whose body says nothing about the cause.
+// isRefusalWithoutText reports whether the response is an error whose body does not explain the cause.
 func (r *response) isRefusalWithoutText() bool {
 	hasText := len(r.body) > 0 && !bytes.Equal(r.body, noEvent)
 	return r.status >= http.StatusBadRequest && !hasText
 }
 
-// sendRaw writes a reply with its own reason, which the http package does not support, and closes the connection.
+// sendRaw sends a reply with a custom reason phrase. net/http cannot do that, so sendRaw hijacks the connection, writes
+// the reply itself and closes the connection.
 func (a *api) sendRaw(hijacker http.Hijacker, answer *response, header http.Header) {
 	a.server.running.Add(1)
 	defer a.server.running.Done()
+
 	conn, _, err := hijacker.Hijack()
 	if err != nil {
 		return
 	}
-	defer conn.Close() //nolint:errcheck // nobody is left to tell
+	defer conn.Close() //nolint:errcheck // there is nobody to report the error to
 	if conn.SetDeadline(time.Now().Add(hijackDeadline)) != nil {
 		return
 	}
@@ -388,17 +411,19 @@ func writeRaw(conn net.Conn, answer *response, header http.Header) {
 	if answer.status != http.StatusNoContent {
 		_, _ = fmt.Fprintf(w, "Content-Length: %d\r\n", len(answer.body))
 	}
+
 	for name, values := range header {
 		for _, value := range values {
 			_, _ = fmt.Fprintf(w, "%s: %s\r\n", name, value)
 		}
 	}
+
 	_, _ = w.WriteString("\r\n")
 	_, _ = w.Write(answer.body)
 	_ = w.Flush()
 }
 
-// singleLine replaces control characters, so that a string from a client cannot add lines to the header.
+// singleLine replaces control characters with spaces, so that client input cannot inject lines into a response header.
 func singleLine(text string) string {
 	return strings.Map(func(r rune) rune {
 		if r < ' ' || r == 0x7F {

@@ -8,10 +8,11 @@ import (
 	"github.com/goeventstore/eventstore/server/internal/core"
 )
 
-// scavengesStream has links to the events of all scavenges. The events of one are in scavengesStream-ID.
+// scavengesStream is the stream that links to the events of all scavenges. Each scavenge writes its own events to
+// "$scavenges-<ID>".
 const scavengesStream = "$scavenges"
 
-// scavengeMedia are the media types of replies about scavenges. A real server also offers XML.
+// scavengeMedia lists the media types that the scavenge routes offer. EventStoreDB also offers XML, but we do not.
 var scavengeMedia = []string{mediaPlain, mediaJSON}
 
 func (a *api) scavengeRoutes() []route {
@@ -19,6 +20,7 @@ func (a *api) scavengeRoutes() []route {
 	if !a.since(core.Generation20) {
 		return []route{start}
 	}
+
 	start.serve, start.produces = (*call).beginScavenge, scavengeMedia
 	routes := allowed(operators, start)
 	if a.since(core.Generation226) {
@@ -26,7 +28,8 @@ func (a *api) scavengeRoutes() []route {
 			method: http.MethodGet, path: "/admin/scavenge/current", serve: (*call).currentScavenge, produces: scavengeMedia,
 		})...)
 	}
-	// These pages are served without AtomPub too.
+
+	// The scavenge history can be read even if AtomPub is disabled.
 	page := func(path string, stream func(*call) string) route {
 		return route{
 			method: http.MethodGet, path: path, produces: feedMedia,
@@ -48,7 +51,7 @@ func (c *call) startScavenge() response {
 	return response{status: http.StatusOK}
 }
 
-// beginScavenge is startScavenge for versions from 20.6 on.
+// beginScavenge starts a scavenge and replies with its ID, as EventStoreDB does from 20.6 on.
 func (c *call) beginScavenge() response {
 	id, begun, err := c.node.BeginScavenge(c.user)
 	switch {
@@ -57,6 +60,7 @@ func (c *call) beginScavenge() response {
 	case !begun && c.since(core.Generation2310):
 		return response{status: http.StatusBadRequest, media: mediaPlain, body: []byte("Scavenge is already running")}
 	}
+
 	answer := c.scavengeReply("ScavengeId: "+id, struct {
 		ID string `json:"scavengeId"`
 	}{id})
@@ -66,13 +70,14 @@ func (c *call) beginScavenge() response {
 	return answer
 }
 
-// currentScavenge replies with the id of the scavenge that is in progress, and where it can be stopped on a real
-// server.
+// currentScavenge replies with the ID of the running scavenge, if any. For compatibility, the reply also has the URL at
+// which EventStoreDB would let a client stop the scavenge.
 func (c *call) currentScavenge() response {
 	id, link := c.node.Scavenging(), ""
 	if id != "" {
 		link = "/admin/scavenge/" + id
 	}
+
 	values := struct {
 		ID   any `json:"scavengeId,omitempty"`
 		Link any `json:"scavengeLink,omitempty"`
@@ -83,7 +88,7 @@ func (c *call) currentScavenge() response {
 	return c.scavengeReply("ScavengeId: "+id+", ScavengeLink: "+link, values)
 }
 
-// scavengeReply replies with plain text or the same values in JSON, as the client wants.
+// scavengeReply replies with values as JSON if the client asked for JSON, and with text otherwise.
 func (c *call) scavengeReply(text string, values any) response {
 	if c.media == mediaJSON {
 		return c.json(http.StatusOK, values)

@@ -23,15 +23,15 @@ import (
 // Server serves the HTTP API.
 type Server struct {
 	api      *api
-	scheme   string // such as http://
+	scheme   string // the URL prefix, such as "http://"
 	listener net.Listener
 	server   http.Server
-	plain    http.Handler
+	plain    http.Handler // serves every request that is not a gRPC call
 	grpc     http.Handler
-	running  sync.WaitGroup // the goroutines of the listener, the connections and the requests
+	running  sync.WaitGroup // counts the goroutines that Close waits for
 
 	connections connections
-	overHTTP2   atomic.Int64 // the requests in progress, without those of gRPC
+	overHTTP2   atomic.Int64 // counts the HTTP/2 requests in progress, excluding gRPC calls
 
 	mu     sync.Mutex
 	closed bool
@@ -39,22 +39,22 @@ type Server struct {
 
 // Config configures a Server.
 type Config struct {
-	Listener net.Listener // speaks TLS if URL begins with https
-	URL      string       // the address for clients
-	// TCPURL and SecureURL are the addresses for TCP clients that the gossip document has. SecureURL may be "".
+	Listener net.Listener // must handle TLS itself if URL begins with https
+	URL      string       // the address that clients connect to
+	// TCPURL and SecureURL are the addresses that gossip reports to TCP clients. SecureURL may be "".
 	TCPURL, SecureURL string
 	Advertise         Advertise
-	AnyHost           bool // requests may use any host name
+	AnyHost           bool // accept requests for any host name
 
 	Node        *core.Node
 	Users       *users.Service
 	Groups      *groupservice.Service
-	Projections *projections.Projector // nil without projections
+	Projections *projections.Projector // nil if projections are disabled
 	Host        Host
 	Memory      *held.Memory
 	GRPC        http.Handler // serves the requests of gRPC clients
 	Dialect     *core.Rules
-	AtomPub     bool // serve streams in versions from 20.6 on too
+	AtomPub     bool // serve the stream routes even when emulating 20.6 or later
 	Log         *slog.Logger
 }
 
@@ -64,19 +64,19 @@ type Host interface {
 	ElectionHost
 	// State returns the role of the node.
 	State() quorum.State
-	// Serves reports whether the node leads or knows the leader.
+	// Serves reports whether the node is the leader or knows which node is.
 	Serves() bool
-	// LeaderGroups returns the groups of the leader that the node knows, or nil if there is none or it does not run.
+	// LeaderGroups returns the leader's persistent subscription service. It returns nil if no leader is known, or if
+	// the leader is not running.
 	LeaderGroups() *groupservice.Service
-	// Connections returns the open connections of the TCP side.
+	// Connections returns the open connections of TCP clients.
 	Connections() []Connection
-	// ShutDown makes the server refuse requests. The caller sends its reply and then calls rest, which ends the
+	// ShutDown makes the server reject new requests. The caller sends its reply and then calls rest, which stops the
 	// server.
 	ShutDown() (rest func())
-	// Members returns what this node of a cluster knows about the members. It is nil without a cluster.
+	// Members returns this node's view of the cluster members, or nil on a standalone server.
 	Members() []KnownMember
-	// RewriteGossip returns the document to send in place of the given one. Tests use it to change the gossip of a
-	// node.
+	// RewriteGossip lets tests alter a node's gossip. It returns the document to send instead of the given document.
 	RewriteGossip(document []byte) []byte
 }
 
@@ -86,7 +86,7 @@ type Connection struct {
 	Received      int64 // bytes
 }
 
-// Limits of the HTTP API.
+// These limits keep a slow or misbehaving client from tying up the server.
 const (
 	headerDeadline = 10 * time.Second
 	idleDeadline   = time.Minute
@@ -94,12 +94,12 @@ const (
 	maxHeader      = 64 << 10
 )
 
-// Limits of a connection with HTTP/2. They are those of a real server.
+// These limits apply to each HTTP/2 connection. The values match EventStoreDB's.
 const (
 	maxCalls         = 100
-	callWindow       = 768 << 10 // the bytes that a client may send ahead in one call
+	callWindow       = 768 << 10 // the flow-control window of a single call, in bytes
 	connectionWindow = 1 << 20
-	pingAfter        = 10 * time.Second // of silence; the client has the same time for its reply
+	pingAfter        = 10 * time.Second // how long a client may be silent before a ping, and then take to answer
 )
 
 // New returns a Server that does not accept connections yet.
@@ -108,14 +108,17 @@ func New(cfg *Config) *Server {
 	h := &Server{listener: cfg.Listener, scheme: scheme + "//"}
 	h.connections.open = make(map[net.Conn]*connection)
 	h.api = newAPI(h, cfg)
+
 	h.plain = &bodyDropper{&roomCheck{&originCheck{h.api, h.scheme, cfg.Advertise.Host, cfg.AnyHost}, &h.connections}}
-	h.grpc = &roomCheck{cfg.GRPC, &h.connections} // browsers cannot make such requests, so their host and origin do not matter
+	// Browsers cannot make gRPC calls, so gRPC needs no check of the host or origin.
+	h.grpc = &roomCheck{cfg.GRPC, &h.connections}
+
 	h.server = http.Server{
 		Handler:   h,
 		Protocols: new(http.Protocols),
 		HTTP2: &http.HTTP2Config{
 			MaxConcurrentStreams: maxCalls, MaxReceiveBufferPerStream: callWindow, MaxReceiveBufferPerConnection: connectionWindow,
-			MaxReadFrameSize: 16 << 10, // as on a real server. Clients in Go keep a buffer of this size for each two-way call
+			MaxReadFrameSize: 16 << 10, // matches EventStoreDB; Go clients allocate this much per bidirectional call
 			SendPingTimeout:  pingAfter, PingTimeout: pingAfter, WriteByteTimeout: answerDeadline,
 		},
 		ReadHeaderTimeout: headerDeadline,
@@ -128,7 +131,7 @@ func New(cfg *Config) *Server {
 		ConnContext:       h.connContext,
 	}
 	h.server.Protocols.SetHTTP1(true)
-	h.server.Protocols.SetUnencryptedHTTP2(true) // also for TLS, which the listener hides
+	h.server.Protocols.SetUnencryptedHTTP2(true) // also covers TLS, which our listener hides from net/http
 	return h
 }
 
@@ -138,7 +141,9 @@ func (h *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		h.plain.ServeHTTP(w, r)
 		return
 	}
-	// With HTTP/2 each request has its own goroutine, which can outlast that of its connection.
+
+	// An HTTP/2 request runs in its own goroutine, which can outlive the connection. Count it so that Close waits for
+	// it.
 	h.mu.Lock()
 	closed := h.closed
 	if !closed {
@@ -149,12 +154,14 @@ func (h *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		panic(http.ErrAbortHandler)
 	}
 	defer h.running.Done()
+
 	if strings.HasPrefix(r.Header.Get("Content-Type"), "application/grpc") {
 		h.grpc.ServeHTTP(w, r)
 		return
 	}
+
 	defer h.overHTTP2.Add(-1)
-	if h.overHTTP2.Add(1) > core.MaxConnections { // as many as HTTP/1.1 can have
+	if h.overHTTP2.Add(1) > core.MaxConnections { // HTTP/1.1 has the same limit, at one request per connection
 		http.Error(w, "the server has reached its limit of 1,000 HTTP/2 requests: retry later", http.StatusServiceUnavailable)
 		return
 	}
@@ -167,13 +174,14 @@ func (h *Server) Addr() string { return h.listener.Addr().String() }
 // NodeIdentity returns the addresses of the node.
 func (h *Server) NodeIdentity() Identity { return h.api.identity }
 
-// Serve starts to accept connections. The other parts of the server have to run by then.
+// Serve starts accepting connections in the background. The rest of the server must already be running.
 func (h *Server) Serve() {
-	h.running.Go(func() { _ = h.server.Serve(acceptor{h.listener, h.api.node}) }) // it ends when the server or the listener is closed
+	// The goroutine exits when the server or the listener is closed.
+	h.running.Go(func() { _ = h.server.Serve(acceptor{h.listener, h.api.node}) })
 }
 
-// acceptor is a listener whose Accept tries again after errors that pass. The http package does that only for some of
-// them, and ends after the others.
+// acceptor wraps a listener so that Accept retries temporary errors. Without it, net/http would retry only some
+// temporary errors and stop serving after any other.
 type acceptor struct {
 	net.Listener
 	node *core.Node
@@ -182,11 +190,12 @@ type acceptor struct {
 // Accept implements net.Listener.
 func (a acceptor) Accept() (net.Conn, error) { return a.node.Accept(a.Listener) }
 
-// Close ends all connections and waits for their goroutines.
+// Close closes all connections and waits for their goroutines to exit.
 func (h *Server) Close() error {
 	h.mu.Lock()
 	h.closed = true
 	h.mu.Unlock()
+
 	err := h.server.Close()
 	h.running.Wait()
 	if errors.Is(err, net.ErrClosed) {
@@ -195,24 +204,28 @@ func (h *Server) Close() error {
 	return err
 }
 
-// originCheck refuses requests that a foreign web page makes a browser send: those with another host name or another
-// origin.
+// originCheck is middleware that keeps other websites from reaching this server through a user's browser. It rejects
+// requests with an untrusted Host header or a foreign Origin header.
 type originCheck struct {
 	next       http.Handler
 	scheme     string
-	advertised string // a host name that requests may use, or ""
+	advertised string // an additional trusted host name; may be empty
 	anyHost    bool
 }
 
 // ServeHTTP implements http.Handler.
 func (g *originCheck) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	trusted := g.anyHost || r.Host == "" || g.trustedHost(r.Host) // some health checks use HTTP 1.0 and name no host; browsers always do
+	// Allow an empty Host header, which some HTTP/1.0 health checks send. Browsers always name a host.
+	trusted := g.anyHost || r.Host == "" || g.trustedHost(r.Host)
 	if r.URL.Path == "/health/live" || r.URL.Path == "/health/ready" {
-		trusted = true // other containers use the name of a service, and the replies have no data
+		// Other containers probe health by service name. Allowing that is safe because the replies contain no data.
+		trusted = true
 	}
+
 	if local, ok := r.Context().Value(http.LocalAddrContextKey).(net.Addr); ok && r.Host == "" {
-		r.Host = local.String() // for links
+		r.Host = local.String() // links in the reply are built from the host
 	}
+
 	switch origin := r.Header.Get("Origin"); {
 	case !trusted:
 		w.Header().Set("Content-Type", "text/html; charset=utf-8")
@@ -225,8 +238,8 @@ func (g *originCheck) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// trustedHost reports whether the Host header is an IP address, localhost or the advertised host. The owner of any
-// other name could have pointed it at this machine.
+// trustedHost reports whether the Host header is an IP address, localhost or the advertised host. Any other name is
+// unsafe, because its owner could have pointed it at this machine (DNS rebinding).
 func (g *originCheck) trustedHost(host string) bool {
 	if name, _, err := net.SplitHostPort(host); err == nil {
 		host = name

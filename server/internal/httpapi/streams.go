@@ -19,7 +19,7 @@ import (
 	"github.com/goeventstore/eventstore/server/internal/store"
 )
 
-// Media types of streams.
+// These are the media types that the stream routes accept or produce.
 const (
 	mediaFeed        = "application/vnd.eventstore.atom+json"
 	mediaEvent       = "application/vnd.eventstore.event+json"
@@ -28,17 +28,18 @@ const (
 	mediaRaw         = "application/octet-stream"
 )
 
-// feedMedia are the media types of pages, eventMedia those of single events. A real server also offers XML.
+// These are the media types supported for reading pages, reading single events and posting events. EventStoreDB also
+// supports XML, but we do not.
 var (
 	feedMedia  = []string{mediaDescription, mediaFeed, mediaJSON}
 	eventMedia = []string{mediaFeed, mediaJSON, mediaEvent, mediaRaw}
 	postMedia  = []string{mediaFeed, mediaJSON, mediaEvent, mediaEvents, mediaRaw}
 )
 
-// Limits of a POST.
+// These constants limit the size of posted events, and set the default number of events on a page.
 const (
 	maxPost      = 16 << 20
-	maxPostEvent = 4 << 20 // data and metadata together
+	maxPostEvent = 4 << 20 // applies to one event's data and metadata combined
 	feedPageSize = 20
 )
 
@@ -54,6 +55,7 @@ func (a *api) streamRoutes() []route {
 			get(path+"/{from}/forward/{count}", feedMedia, func(c *call) response { return serve(c, c.pageRequest(false)) }),
 		}
 	}
+
 	const stream, metadata, all = "/streams/{stream}", "/streams/{stream}/metadata", "/streams/$all"
 	return slices.Concat(
 		allowed(onStream(access.Write),
@@ -81,13 +83,13 @@ func badRequest(format string, args ...any) response {
 	return response{status: http.StatusBadRequest, reason: fmt.Sprintf(format, args...), explained: true}
 }
 
-// parseNumber parses a number in a URL.
+// parseNumber parses a decimal integer from a request, and reports whether it is valid.
 func parseNumber(text string) (int64, bool) {
 	n, err := strconv.ParseInt(text, 10, 64)
 	return n, err == nil
 }
 
-// The headers of requests.
+// Clients use these request headers to pass options to the stream routes.
 const (
 	headerExpectedVersion = "ES-ExpectedVersion"
 	headerEventType       = "ES-EventType"
@@ -95,7 +97,7 @@ const (
 	headerHardDelete      = "ES-HardDelete"
 	headerResolveLinks    = "ES-ResolveLinkTos"
 	headerRequireMaster   = "ES-RequiresMaster"
-	headerRequireLeader   = "ES-RequireLeader" // from 20.6 on
+	headerRequireLeader   = "ES-RequireLeader" // replaces ES-RequiresMaster from 20.6 on
 )
 
 func badHeader(name string) *response {
@@ -103,7 +105,7 @@ func badHeader(name string) *response {
 	return &answer
 }
 
-// boolHeader parses a header with the value true or false.
+// boolHeader parses a request header that must be "true" or "false". It returns standard if the header is absent.
 func (c *call) boolHeader(name string, standard bool) (value bool, refusal *response) {
 	switch text := c.Header.Get(name); {
 	case text == "":
@@ -116,7 +118,7 @@ func (c *call) boolHeader(name string, standard bool) (value bool, refusal *resp
 	return false, badHeader(name)
 }
 
-// requireLeader reports whether only the leader may reply.
+// requireLeader reports whether the client asked for the request to be handled only by the leader.
 func (c *call) requireLeader() (bool, *response) {
 	if c.since(core.Generation20) {
 		return c.boolHeader(headerRequireLeader, false)
@@ -124,7 +126,8 @@ func (c *call) requireLeader() (bool, *response) {
 	return c.boolHeader(headerRequireMaster, false)
 }
 
-// resolveLinks reports whether links are resolved. As on a real server, false has no effect from 20.6 on.
+// resolveLinks reports whether a read should resolve link events. From 20.6 on, EventStoreDB resolves links even if the
+// request header says false, so we do too.
 func (c *call) resolveLinks() (bool, *response) {
 	resolve, refusal := c.boolHeader(headerResolveLinks, true)
 	return resolve || c.since(core.Generation20), refusal
@@ -135,6 +138,7 @@ func (c *call) expectedVersion() (int64, *response) {
 	if text == "" {
 		return core.ExpectAny, nil
 	}
+
 	n, ok := parseNumber(text)
 	if !ok || n < core.ExpectStreamExists {
 		return 0, badHeader(headerExpectedVersion)
@@ -142,12 +146,13 @@ func (c *call) expectedVersion() (int64, *response) {
 	return n, nil
 }
 
-// eventID returns the id in the header, zero if there is none.
+// eventID parses the ES-EventId request header. It returns the zero UUID if the header is absent.
 func (c *call) eventID() (uuid.UUID, *response) {
 	text := c.Header.Get(headerEventID)
 	if text == "" {
 		return uuid.UUID{}, nil
 	}
+
 	id, err := uuid.Parse(text)
 	if err != nil || id == (uuid.UUID{}) {
 		return id, badHeader(headerEventID)
@@ -155,12 +160,12 @@ func (c *call) eventID() (uuid.UUID, *response) {
 	return id, nil
 }
 
-// bodyHasIDs reports whether the body has ids and types for its events. In the other media types, the body is the data
-// of one event.
+// bodyHasIDs reports whether the request body is a list of events, each with its own ID and type. If not, the body is
+// just the data of a single event.
 func (c *call) bodyHasIDs() bool { return c.body != mediaJSON && c.body != mediaRaw }
 
-// postEvents writes the events in the body to a stream. If the body is the data of one event, the headers have its id
-// and type.
+// postEvents appends the events in the request body to a stream. If the body is just the data of a single event, the
+// event's ID and type come from the request headers.
 func (c *call) postEvents() response {
 	eventType := c.Header.Get(headerEventType)
 	if !c.bodyHasIDs() && eventType == "" {
@@ -170,6 +175,7 @@ func (c *call) postEvents() response {
 	if refusal != nil {
 		return *refusal
 	}
+
 	if !c.bodyHasIDs() && id == (uuid.UUID{}) {
 		to := c.url(c.URL.EscapedPath() + "/incoming/" + uuid.NewString())
 		return response{
@@ -177,10 +183,12 @@ func (c *call) postEvents() response {
 			body: []byte("Forwarding to idempotent URI"),
 		}
 	}
+
 	return c.post(c.params[0], id, eventType)
 }
 
-// postIdempotently writes one event whose id is in the path. postEvents redirects clients there that send no id.
+// postIdempotently appends a single event whose ID is in the URL path. Clients that post an event without an ID are
+// redirected here, so that a retry uses the same ID.
 func (c *call) postIdempotently() response {
 	id, err := uuid.Parse(c.params[1])
 	if err != nil {
@@ -193,6 +201,7 @@ func (c *call) postMetadata() response {
 	if strings.HasPrefix(c.params[0], store.MetastreamPrefix) {
 		return badRequest("Invalid request. Stream must be non-empty string and should not be metastream")
 	}
+
 	id, refusal := c.eventID()
 	if refusal != nil {
 		return *refusal
@@ -200,10 +209,11 @@ func (c *call) postMetadata() response {
 	if eventType := c.Header.Get(headerEventType); eventType != "" && eventType != core.TypeMetadata {
 		return badRequest("Bad Request. You should not include an event type for metadata.")
 	}
+
 	return c.post(store.MetastreamPrefix+c.params[0], id, core.TypeMetadata)
 }
 
-// post writes the events in the body.
+// post parses and validates the events in the request body, then appends them to stream.
 func (c *call) post(stream string, id uuid.UUID, eventType string) response {
 	expected, refusal := c.expectedVersion()
 	if refusal == nil {
@@ -212,16 +222,18 @@ func (c *call) post(stream string, id uuid.UUID, eventType string) response {
 	if refusal != nil {
 		return *refusal
 	}
+
 	body, refusal := c.readBody(maxPost)
 	if refusal != nil {
 		return *refusal
 	}
 	if c.body != mediaRaw {
-		body = bytes.TrimPrefix(body, []byte("\uFEFF")) // the byte-order mark of some editors
+		body = bytes.TrimPrefix(body, []byte("\uFEFF")) // some editors add a byte-order mark
 		if !utf8.Valid(body) || bytes.IndexByte(body, 0) >= 0 {
 			return badRequest("The body is not UTF-8, and JSON has to be. Convert it to UTF-8, or send it as %s.", mediaRaw)
 		}
 	}
+
 	var events []messages.NewEvent
 	if c.bodyHasIDs() {
 		events = parseEvents(body)
@@ -234,6 +246,7 @@ func (c *call) post(stream string, id uuid.UUID, eventType string) response {
 	if len(events) == 0 {
 		return badRequest("Write request body invalid.")
 	}
+
 	limit := c.node.Dialect.MaxAppendEventSize
 	for i := range events {
 		switch e := &events[i]; {
@@ -247,10 +260,11 @@ func (c *call) post(stream string, id uuid.UUID, eventType string) response {
 			return response{status: http.StatusRequestEntityTooLarge, reason: "Too large events received. Limit is 4mb"}
 		}
 	}
+
 	return c.write(&messages.Append{Stream: stream, Expected: expected, Events: events})
 }
 
-// write writes events and returns the reply.
+// write performs an append if the user is allowed to, and converts the result to an HTTP response.
 func (c *call) write(m *messages.Append) response {
 	if !c.dialect.ValidWrite(m) {
 		return response{status: http.StatusInternalServerError}
@@ -258,6 +272,7 @@ func (c *call) write(m *messages.Append) response {
 	if !c.node.Access.Allowed(c.user, m.Stream, access.Write) {
 		return denied
 	}
+
 	a, err := c.node.Write(m)
 	switch {
 	case err != nil:
@@ -266,6 +281,7 @@ func (c *call) write(m *messages.Append) response {
 		to := c.url("/streams/" + escaped(m.Stream) + "/" + strconv.FormatInt(a.First, 10))
 		return response{status: http.StatusCreated, media: mediaPlain, header: []string{"Location", to}}
 	}
+
 	answer := writeFailure(a.Result)
 	if a.Result == messages.WrongExpectedVersion {
 		answer.header = []string{"Es-Currentversion", strconv.FormatInt(a.CurrentVersion, 10)}
@@ -275,7 +291,7 @@ func (c *call) write(m *messages.Append) response {
 
 var denied = response{status: http.StatusUnauthorized, media: mediaPlain}
 
-// writeFailure returns the reply to a write or delete that failed.
+// writeFailure converts the result of a failed append or delete to an HTTP response.
 func writeFailure(result messages.OperationResult) response {
 	switch result {
 	case messages.WrongExpectedVersion:
@@ -307,6 +323,7 @@ func (c *call) deleteStream() response {
 	case !c.node.Access.Allowed(c.user, stream, access.Delete):
 		return denied
 	}
+
 	a, err := c.node.DeleteStream(stream, expected, hard)
 	switch {
 	case err != nil:
@@ -314,6 +331,7 @@ func (c *call) deleteStream() response {
 	case a.Result == messages.Success:
 		return response{status: http.StatusNoContent, reason: "Stream deleted", media: mediaPlain}
 	}
+
 	refused := writeFailure(a.Result)
 	if a.Result == messages.WrongExpectedVersion && c.since(core.Generation2110) {
 		refused.header = []string{"Es-Currentversion", strconv.FormatInt(a.CurrentVersion, 10)}
@@ -321,8 +339,7 @@ func (c *call) deleteStream() response {
 	return refused
 }
 
-// parseEvents parses a list of events, and returns nil for an invalid one. The data are stored indented, so their total
-// size is limited too.
+// parseEvents parses a JSON array of events from a request body. It returns nil if the body is invalid or too large.
 func parseEvents(body []byte) []messages.NewEvent {
 	var batch []struct {
 		EventID        uuid.UUID `json:"eventId"`
@@ -332,6 +349,8 @@ func parseEvents(body []byte) []messages.NewEvent {
 	if json.Unmarshal(body, &batch) != nil {
 		return nil
 	}
+
+	// JSON is stored indented, which can make it much larger than the request. Limit the total size after indenting.
 	left := 2 * maxPost
 	events := make([]messages.NewEvent, len(batch))
 	for i := range batch {
@@ -342,6 +361,7 @@ func parseEvents(body []byte) []messages.NewEvent {
 		if left < 0 {
 			return nil
 		}
+
 		events[i] = messages.NewEvent{ID: batch[i].EventID, Type: batch[i].EventType, Data: data, Metadata: metadata}
 		if dataIsJSON || metadataIsJSON {
 			events[i].ContentType = 1
@@ -350,13 +370,15 @@ func parseEvents(body []byte) []messages.NewEvent {
 	return events
 }
 
-// eventBytes returns the data to store for a value. Objects and arrays are JSON, and so is a string that contains one.
-// Another string is stored as text. All other values are stored as empty data. If the result gets longer than left, the
-// rest is cut off.
+// eventBytes converts the data or metadata of a posted event to the bytes to store. An object or array is stored as
+// indented JSON, even if it was sent inside a string. Any other string is stored as text, and other values as no data.
+//
+// Indenting stops once the result exceeds left bytes, so the caller must reject a result of that size.
 func eventBytes(value json.RawMessage, left int) (b []byte, isJSON bool) {
 	if len(value) == 0 {
 		return nil, false
 	}
+
 	switch value[0] {
 	case '{', '[':
 		b, _ = indented(value, left)
@@ -375,9 +397,9 @@ func eventBytes(value json.RawMessage, left int) (b []byte, isJSON bool) {
 	return nil, false
 }
 
-// pageRequest says which page the client wants.
+// pageRequest describes the page of events that a client asked for.
 type pageRequest struct {
-	from, count string // "" if they are not in the path
+	from, count string // taken from the URL path; empty if the path does not have them
 	backward    bool
 }
 
@@ -389,7 +411,7 @@ func (c *call) pageRequest(backward bool) pageRequest {
 	return p
 }
 
-// size returns how many events the client wants.
+// size returns the number of events that the client asked for, and whether that number is valid.
 func (p *pageRequest) size() (int32, bool) {
 	if p.count == "" {
 		return feedPageSize, true

@@ -22,10 +22,12 @@ func (a *api) userRoutes() []route {
 			return c.userChanged(c.params[0], do(c))
 		}}
 	}
+
 	current := read("/users/$current", (*call).getCurrentUser)
 	current.allow = signedIn
 	change := write(http.MethodPost, "/users/{login}/command/change-password", (*call).changePassword)
 	change.allow = self
+
 	return allowed(admins,
 		read("/users", (*call).listUsers),
 		read("/users/", (*call).listUsers),
@@ -44,7 +46,7 @@ func (a *api) userRoutes() []route {
 	)
 }
 
-// userStatus returns the status for a result.
+// userStatus converts the result of a user management operation to an HTTP status code.
 func userStatus(r users.Result) int {
 	switch r {
 	case users.Success:
@@ -62,7 +64,7 @@ func userStatus(r users.Result) int {
 	}
 }
 
-// userOutcome has the last fields of all replies about users.
+// userOutcome is embedded in the JSON replies of the user routes to report whether the operation succeeded.
 type userOutcome struct {
 	Success bool         `json:"success"`
 	Error   users.Result `json:"error"`
@@ -80,12 +82,12 @@ func (c *call) userChanged(login string, result users.Result) response {
 	}{login, c.userOutcome(result, typeUserUpdate)})
 }
 
-// userInfo is a user in a reply.
+// userInfo is the JSON form of a user account.
 type userInfo struct {
 	Login    string    `json:"loginName"`
 	FullName string    `json:"fullName"`
 	Groups   []string  `json:"groups"`
-	Updated  any       `json:"dateLastUpdated,omitempty"` // a string
+	Updated  any       `json:"dateLastUpdated,omitempty"` // a formatted time, if present
 	Disabled bool      `json:"disabled"`
 	Links    []hrefRel `json:"links,omitempty"`
 }
@@ -101,6 +103,7 @@ func (c *call) userInfo(d *users.Details) userInfo {
 	if d.Disabled {
 		able = "enable"
 	}
+
 	return userInfo{
 		Login: d.Login, FullName: d.FullName, Groups: orEmpty(d.Groups), Updated: c.null, Disabled: d.Disabled,
 		Links: []hrefRel{
@@ -126,18 +129,20 @@ func (c *call) listUsers() response {
 	for i := range all {
 		data = append(data, c.userInfo(&all[i]))
 	}
+
 	return c.json(userStatus(result), struct {
 		Data []userInfo `json:"data"`
 		userOutcome
 	}{data, c.userOutcome(result, typeUserList)})
 }
 
-// userFound returns the reply with one user, or without it if the result is an error.
+// userFound builds the reply to a lookup of a single user. The reply includes u only if the lookup succeeded.
 func (c *call) userFound(u *userInfo, result users.Result, t messageType) response {
 	data := c.null
 	if result == users.Success {
 		data = u
 	}
+
 	return c.json(userStatus(result), struct {
 		Data any `json:"data,omitempty"`
 		userOutcome
@@ -154,6 +159,7 @@ func (c *call) getCurrentUser() response {
 	if c.user == nil {
 		return c.userFound(nil, users.Unauthorized, typeUserCurrent)
 	}
+
 	details, result := c.users.Get(c.user.Login)
 	return c.userFound(&userInfo{
 		Login: details.Login, FullName: details.FullName, Groups: orEmpty(details.Groups),
@@ -161,11 +167,11 @@ func (c *call) getCurrentUser() response {
 	}, result, typeUserCurrent)
 }
 
-// decodeBody decodes a body that has to be a JSON object. As on a real server, any other body is an internal error, and
-// from 20.6 on an empty reply that says OK.
+// decodeBody decodes the request body, which must be a JSON object, into v. On failure, it returns the reply to send.
 func (c *call) decodeBody(v any) *response {
 	b, refusal := c.readBody(maxSmallBody)
 	if refusal == nil && (!strings.HasPrefix(strings.TrimLeft(string(b), " \t\r\n"), "{") || json.Unmarshal(b, v) != nil) {
+		// EventStoreDB answers an invalid body with 500, or with an empty 200 from 20.6 on, so we do too.
 		refusal = &response{status: http.StatusInternalServerError}
 		if c.since(core.Generation20) {
 			refusal.status = http.StatusOK
@@ -183,12 +189,15 @@ func (c *call) createUser() response {
 	if refusal := c.decodeBody(&m); refusal != nil {
 		return *refusal
 	}
+
 	if m.LoginName == nil {
 		if !c.user.IsAdmin() {
 			return c.userFound(nil, users.Unauthorized, typeUserUpdate)
 		}
-		return response{status: http.StatusBadRequest, reason: "The loginName is missing"} // a real server sends no reply
+		// EventStoreDB never replies to this request. We send an error so that the client does not hang.
+		return response{status: http.StatusBadRequest, reason: "The loginName is missing"}
 	}
+
 	login := dotnet.DecodeUTF8(*m.LoginName)
 	answer := c.userChanged(login, c.users.Create(c.user, login, m.FullName, dotnet.DecodeUTF8(m.Password), m.Groups))
 	if answer.status == http.StatusOK {
