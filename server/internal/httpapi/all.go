@@ -30,14 +30,14 @@ func (c *call) allPage(p pageRequest) response {
 	if m.Count, ok = p.size(); !ok {
 		return badRequest("Invalid count argument: %s", p.count)
 	}
-	if _, refusal := c.requireLeader(); refusal != nil {
-		return *refusal
+	if _, rejection := c.requireLeader(); rejection != nil {
+		return *rejection
 	}
 
-	defer c.build()()
-	begin := m
+	defer c.acquireBuildSlot()()
+	request := m
 	r := c.node.Reader(c.user)
-	page, events := r.ReadAllPage(&begin)
+	page, events := r.ReadAllPage(&request)
 	last := r.At
 	switch {
 	case page.Result == messages.ReadAllAccessDenied:
@@ -52,14 +52,14 @@ func (c *call) allPage(p pageRequest) response {
 	if full := len(events) == int(m.Count); full && !p.backward || p.backward && m.Commit >= 0 && m.Commit <= last {
 		header = c.cacheHeaders(access.AllStreams)
 	}
-	return response{status: http.StatusOK, media: c.media, header: header, body: dotnet.EncodeIndented(c.complete(c.allFeed(&m, page, events)))}
+	return response{status: http.StatusOK, media: c.media, header: header, body: dotnet.EncodeIndented(c.fillNulls(c.allFeed(&m, page, events)))}
 }
 
 func (c *call) allFeed(m *messages.AllRead, p *messages.AllPage, events []messages.ResolvedEvent) *feed {
 	self := c.url("/streams/%24all")
 	count := strconv.FormatInt(int64(m.Count), 10)
-	at := func(commit, prepare int64, way string) string {
-		return self + "/" + hexPosition(store.Position{Commit: commit, Prepare: prepare}) + "/" + way + "/" + count
+	at := func(commit, prepare int64, direction string) string {
+		return self + "/" + hexPosition(store.Position{Commit: commit, Prepare: prepare}) + "/" + direction + "/" + count
 	}
 
 	f := &feed{

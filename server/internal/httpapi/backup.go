@@ -30,7 +30,7 @@ func (c *call) sendBackup(w http.ResponseWriter) {
 		w.Header().Set("Content-Type", "application/octet-stream")
 		w.Header().Set("Content-Disposition", `attachment; filename="eventstore.db"`)
 		w.Header().Set("Content-Length", strconv.FormatInt(size, 10)) // lets the client detect truncation
-		return &patientWriter{w, http.NewResponseController(w)}
+		return &deadlineWriter{w, http.NewResponseController(w)}
 	})
 	if err != nil {
 		c.log.LogAttrs(c.Context(), slog.LevelWarn, "backup incomplete", slog.Any("err", err))
@@ -38,17 +38,17 @@ func (c *call) sendBackup(w http.ResponseWriter) {
 	}
 }
 
-// patientWriter extends the connection's write deadline before each write. Otherwise, a large download would time out
+// deadlineWriter extends the connection's write deadline before each write. Otherwise, a large download would time out
 // even while it is making progress.
-type patientWriter struct {
+type deadlineWriter struct {
 	to       io.Writer
 	deadline *http.ResponseController
 }
 
 // Write implements io.Writer.
-func (w *patientWriter) Write(b []byte) (int, error) {
+func (w *deadlineWriter) Write(b []byte) (int, error) {
 	// The error can be ignored: if the connection is lost, the write fails too.
-	_ = w.deadline.SetWriteDeadline(time.Now().Add(answerDeadline))
+	_ = w.deadline.SetWriteDeadline(time.Now().Add(writeTimeout))
 	return w.to.Write(b)
 }
 

@@ -17,7 +17,7 @@ var eTagHashes = map[string]string{mediaFeed: "-1955838367", mediaJSON: "-154984
 // on, the hash changes every time the server starts.
 func (c *call) eTagHash(media string) string {
 	if c.since(core.Generation20) {
-		return strconv.Itoa(int(int32(maphash.String(c.hashes, media))))
+		return strconv.Itoa(int(int32(maphash.String(c.eTagSeed, media))))
 	}
 	return eTagHashes[media]
 }

@@ -15,15 +15,15 @@ import (
 
 // connections tracks the open HTTP connections in order to enforce the connection limit.
 type connections struct {
-	mu   sync.Mutex
-	open map[net.Conn]*connection
-	full throttle.Counter
+	mu            sync.Mutex
+	open          map[net.Conn]*connection
+	limitWarnings throttle.Counter
 }
 
 // connection is the state of one open HTTP connection. Its fields are guarded by connections.mu.
 type connection struct {
-	waitsSince time.Time // when the connection became idle; zero while it is serving a request
-	spare      bool      // accepted over the connection limit, so it may only serve health checks
+	idleSince time.Time // when the connection became idle; zero while it is serving a request
+	spare     bool      // accepted over the connection limit, so it may only serve health checks
 }
 
 // connectionKey is the context key under which a request stores its *connection.
@@ -36,14 +36,14 @@ type connectionKey struct{}
 func (s *connections) add(conn net.Conn, log *slog.Logger) (*connection, bool) {
 	s.mu.Lock()
 	a := core.Admit(s.open, s.idlest)
-	c := &connection{waitsSince: time.Now(), spare: a.Spare}
+	c := &connection{idleSince: time.Now(), spare: a.Spare}
 	if !a.Refused {
 		s.open[conn] = c
 	}
 	s.mu.Unlock()
 
 	if a.Full {
-		if times, due := s.full.Happened(); due {
+		if times, due := s.limitWarnings.Happened(); due {
 			log.LogAttrs(context.Background(), slog.LevelWarn, "too many HTTP connections",
 				slog.String("addr", conn.RemoteAddr().String()), slog.Int("limit", core.MaxConnections), slog.Int("times", times))
 		}
@@ -61,15 +61,15 @@ func (s *connections) idlest() (idlest net.Conn) {
 	now := time.Now()
 	longest := core.UnusedAfter
 	for conn, c := range s.open {
-		if idle := now.Sub(c.waitsSince); !c.waitsSince.IsZero() && idle >= longest {
+		if idle := now.Sub(c.idleSince); !c.idleSince.IsZero() && idle >= longest {
 			idlest, longest = conn, idle
 		}
 	}
 	return idlest
 }
 
-// changed records that a connection has become active or idle, or has closed.
-func (s *connections) changed(conn net.Conn, state http.ConnState) {
+// setState records that a connection has become active or idle, or has closed.
+func (s *connections) setState(conn net.Conn, state http.ConnState) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
@@ -77,9 +77,9 @@ func (s *connections) changed(conn net.Conn, state http.ConnState) {
 	switch {
 	case c == nil: // the connection was evicted or never admitted
 	case state == http.StateActive:
-		c.waitsSince = time.Time{}
+		c.idleSince = time.Time{}
 	case state == http.StateIdle:
-		c.waitsSince = time.Now()
+		c.idleSince = time.Now()
 	default:
 		delete(s.open, conn)
 	}
@@ -99,14 +99,15 @@ func (s *connections) isSpare(r *http.Request) bool {
 	return c.spare
 }
 
-// roomCheck is middleware that allows only health checks on connections that were accepted over the connection limit.
-type roomCheck struct {
+// capacityCheck is middleware that allows only health checks on connections that were accepted over the connection
+// limit.
+type capacityCheck struct {
 	next        http.Handler
 	connections *connections
 }
 
 // ServeHTTP implements http.Handler.
-func (g *roomCheck) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+func (g *capacityCheck) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if g.connections.isSpare(r) {
 		w.Header().Set("Connection", "close")
 		if r.URL.Path != "/ping" && !strings.HasPrefix(r.URL.Path, "/health/") {
@@ -134,7 +135,7 @@ func (h *Server) connState(conn net.Conn, state http.ConnState) {
 	case http.StateNew:
 		h.running.Add(1)
 		// Set a deadline ourselves, because early Go 1.26 releases wait forever for a connection's first bytes.
-		_ = conn.SetReadDeadline(time.Now().Add(headerDeadline))
+		_ = conn.SetReadDeadline(time.Now().Add(headerTimeout))
 		return
 	case http.StateIdle:
 		// Clear the deadline that was set on accept. An HTTP/2 connection would keep it until its first request.
@@ -144,5 +145,5 @@ func (h *Server) connState(conn net.Conn, state http.ConnState) {
 	default:
 	}
 
-	h.connections.changed(conn, state)
+	h.connections.setState(conn, state)
 }

@@ -11,8 +11,8 @@ import (
 // These limits bound the effort spent on discarding an unread request body. The client must also keep sending at least
 // 64 KiB per second (held.IdleAfter).
 const (
-	maxDropped   = 256 << 20
-	dropDeadline = time.Minute
+	maxDropped  = 256 << 20
+	dropTimeout = time.Minute
 )
 
 // bodyDropper is middleware that discards the unread part of each request body. Many clients send the whole body before
@@ -35,7 +35,7 @@ func dropBody(w http.ResponseWriter, r *http.Request) {
 	r.Body = http.NoBody
 
 	control := http.NewResponseController(w)
-	for begun, dropped := time.Now(), 0; dropped < maxDropped && time.Since(begun) < dropDeadline; dropped += held.Block {
+	for start, dropped := time.Now(), 0; dropped < maxDropped && time.Since(start) < dropTimeout; dropped += held.Block {
 		_ = control.SetReadDeadline(time.Now().Add(held.IdleAfter)) // if this fails, so does the read
 		if _, err := io.CopyN(io.Discard, body, held.Block); err != nil {
 			return

@@ -20,7 +20,7 @@ func (a *api) electionRoutes() []route {
 	if !a.since(core.Generation20) {
 		return nil
 	}
-	return allowed(operators,
+	return requiring(operators,
 		route{method: http.MethodPost, path: "/admin/node/priority/{priority}", serve: (*call).setPriority},
 		route{method: http.MethodPost, path: "/admin/node/resign", serve: (*call).resign},
 	)

@@ -118,15 +118,15 @@ func (c *call) streamPage(stream string, p pageRequest) response {
 		return badRequest("'%s' is not valid count. Should be positive integer", p.count)
 	}
 
-	var refusal *response
-	if m.ResolveLinks, refusal = c.resolveLinks(); refusal == nil {
-		_, refusal = c.requireLeader()
+	var rejection *response
+	if m.ResolveLinks, rejection = c.resolveLinks(); rejection == nil {
+		_, rejection = c.requireLeader()
 	}
-	if refusal != nil {
-		return *refusal
+	if rejection != nil {
+		return *rejection
 	}
 
-	defer c.build()()
+	defer c.acquireBuildSlot()()
 	r := c.node.Reader(c.user)
 	page, events := r.ReadStreamPage(&m)
 	switch {
@@ -141,7 +141,7 @@ func (c *call) streamPage(stream string, p pageRequest) response {
 	if atEnd {
 		header = c.revalidateHeaders(page.Last, c.media)
 	}
-	return response{status: http.StatusOK, media: c.media, header: header, body: dotnet.EncodeIndented(c.complete(f))}
+	return response{status: http.StatusOK, media: c.media, header: header, body: dotnet.EncodeIndented(c.fillNulls(f))}
 }
 
 // readFailure converts the result of a failed stream read to an HTTP response.
@@ -171,8 +171,8 @@ func (c *call) streamFeed(m *messages.StreamRead, p *messages.StreamPage, events
 	}
 
 	count := int64(m.Count)
-	at := func(from int64, way string) string {
-		return self + "/" + strconv.FormatInt(from, 10) + "/" + way + "/" + strconv.FormatInt(count, 10)
+	at := func(from int64, direction string) string {
+		return self + "/" + strconv.FormatInt(from, 10) + "/" + direction + "/" + strconv.FormatInt(count, 10)
 	}
 	f.Links = []feedLink{newLink(self, "self"), newLink(self+"/head/backward/"+strconv.FormatInt(count, 10), "first")}
 
@@ -214,13 +214,13 @@ func updatedTime(events []messages.ResolvedEvent, i int) string {
 	return time.Time{}.Format(timeFormat)
 }
 
-// entries converts events to feed entries, which are listed newest first. Set turned if events is oldest first.
-func (c *call) entries(events []messages.ResolvedEvent, turned bool) []feedEntry {
+// entries converts events to feed entries, newest first. Set oldestFirst if the input is in the opposite order.
+func (c *call) entries(events []messages.ResolvedEvent, oldestFirst bool) []feedEntry {
 	embed := c.embed()
 	all := make([]feedEntry, len(events))
 	for i := range events {
 		at := i
-		if turned {
+		if oldestFirst {
 			at = len(events) - 1 - i
 		}
 		all[at] = c.entry(&events[i], embed, false)
@@ -370,15 +370,15 @@ func (c *call) streamEvent(stream, number string) response {
 		}
 	}
 
-	var refusal *response
-	if m.ResolveLinks, refusal = c.resolveLinks(); refusal == nil {
-		_, refusal = c.requireLeader()
+	var rejection *response
+	if m.ResolveLinks, rejection = c.resolveLinks(); rejection == nil {
+		_, rejection = c.requireLeader()
 	}
-	if refusal != nil {
-		return *refusal
+	if rejection != nil {
+		return *rejection
 	}
 
-	defer c.build()()
+	defer c.acquireBuildSlot()()
 	r := c.node.Reader(c.user)
 	result, found, text := r.ReadEvent(&m)
 	switch result {
@@ -423,7 +423,7 @@ func (c *call) eventAnswer(m *messages.EventRead, found core.Resolved) response 
 		answer.body = noEvent
 	case c.media == mediaFeed:
 		entry := c.entry(&e, c.embed(), true)
-		answer.body = dotnet.EncodeIndented(c.completeEntry(&entry))
+		answer.body = dotnet.EncodeIndented(c.fillEntryNulls(&entry))
 	case c.media == mediaRaw:
 		answer.body = e.Event.Data
 	case c.media == mediaEvent:

@@ -2,18 +2,18 @@ package httpapi
 
 import "github.com/goeventstore/eventstore/server/internal/core"
 
-// complete sets the missing fields of a feed to JSON null, if the emulated version writes nulls instead of omitting
+// fillNulls sets the missing fields of a feed to JSON null, if the emulated version writes nulls instead of omitting
 // fields. It modifies and returns f.
-func (c *call) complete(f *feed) *feed {
+func (c *call) fillNulls(f *feed) *feed {
 	c.orNull(&f.Stream, &f.Self, &f.ETag)
-	c.completeLinks(f.Links)
+	c.fillLinkNulls(f.Links)
 	for i := range f.Entries {
-		c.completeEntry(&f.Entries[i])
+		c.fillEntryNulls(&f.Entries[i])
 	}
 	return f
 }
 
-func (c *call) completeEntry(e *feedEntry) *feedEntry {
+func (c *call) fillEntryNulls(e *feedEntry) *feedEntry {
 	c.orNull(&e.Retries, &e.Content)
 	if r := e.richEntry; r != nil {
 		c.orNull(&r.Data, &r.Metadata, &r.LinkMetadata)
@@ -21,11 +21,11 @@ func (c *call) completeEntry(e *feedEntry) *feedEntry {
 			r.IsRedacted = false // this server cannot redact events
 		}
 	}
-	c.completeLinks(e.Links)
+	c.fillLinkNulls(e.Links)
 	return e
 }
 
-func (c *call) completeLinks(links []feedLink) {
+func (c *call) fillLinkNulls(links []feedLink) {
 	for i := range links {
 		c.orNull(&links[i].Type)
 	}

@@ -61,9 +61,9 @@ func (c *call) fromSettings(s *groups.Settings) groupSettings {
 // groupSettings reads and validates a group's settings from the request body. Missing fields get their defaults. If the
 // body is not valid JSON, all fields do.
 func (c *call) groupSettings() (*groupSettings, *response) {
-	b, refusal := c.readBody(maxSmallBody)
-	if refusal != nil {
-		return nil, refusal
+	b, rejection := c.readBody(maxSmallBody)
+	if rejection != nil {
+		return nil, rejection
 	}
 	if c.since(core.Generation20) {
 		return c.newerGroupSettings(b)
@@ -79,7 +79,7 @@ func (c *call) groupSettings() (*groupSettings, *response) {
 
 	// Before 20.6, a zero also selects the default value.
 	s := given.groupSettings
-	for _, number := range []struct{ given, standard *int32 }{
+	for _, number := range []struct{ given, fallback *int32 }{
 		{&s.MessageTimeout, &defaultGroupSettings.MessageTimeout},
 		{&s.MaxRetries, &defaultGroupSettings.MaxRetries},
 		{&s.LiveBuffer, &defaultGroupSettings.LiveBuffer},
@@ -91,7 +91,7 @@ func (c *call) groupSettings() (*groupSettings, *response) {
 		{&s.MaxSubscribers, &defaultGroupSettings.MaxSubscribers},
 	} {
 		if *number.given == 0 {
-			*number.given = *number.standard
+			*number.given = *number.fallback
 		}
 	}
 
@@ -104,7 +104,7 @@ func (c *call) groupSettings() (*groupSettings, *response) {
 		s.Strategy = *name
 	}
 
-	return c.checkedSettings(&s)
+	return c.validateSettings(&s)
 }
 
 // newerGroupSettings parses a group's settings by the rules of 20.6 and later. A missing field gets its default, but an
@@ -134,14 +134,14 @@ func (c *call) newerGroupSettings(body []byte) (*groupSettings, *response) {
 		}
 	}
 
-	return c.checkedSettings(&s)
+	return c.validateSettings(&s)
 }
 
-// checkedSettings returns s if the settings are valid, and a 400 response if they are not.
-func (c *call) checkedSettings(s *groupSettings) (*groupSettings, *response) {
+// validateSettings returns s if the settings are valid, and a 400 response if they are not.
+func (c *call) validateSettings(s *groupSettings) (*groupSettings, *response) {
 	if reason := s.problem(); reason != "" {
-		refusal := badRequest("%s", reason)
-		return nil, &refusal
+		rejection := badRequest("%s", reason)
+		return nil, &rejection
 	}
 	return s, nil
 }

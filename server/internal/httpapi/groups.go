@@ -53,26 +53,26 @@ type groupMeasurement struct {
 
 func (a *api) groupRoutes() []route {
 	group := "/subscriptions/{stream}/{group}"
-	of := func(method, path string, serve func(*call) response, takes []string) route {
-		return route{method: method, path: path, consumes: takes, produces: jsonOnly, serve: serve}
+	newRoute := func(method, path string, serve func(*call) response, consumes []string) route {
+		return route{method: method, path: path, consumes: consumes, produces: jsonOnly, serve: serve}
 	}
 
-	change := allowed(operators,
-		of(http.MethodPut, group, (*call).createGroup, jsonOnly),
-		of(http.MethodPost, group, (*call).updateGroup, jsonOnly),
-		of(http.MethodDelete, group, (*call).deleteGroup, nil),
-		of(http.MethodPost, group+"/replayParked", (*call).replayParked, nil),
+	change := requiring(operators,
+		newRoute(http.MethodPut, group, (*call).createGroup, jsonOnly),
+		newRoute(http.MethodPost, group, (*call).updateGroup, jsonOnly),
+		newRoute(http.MethodDelete, group, (*call).deleteGroup, nil),
+		newRoute(http.MethodPost, group+"/replayParked", (*call).replayParked, nil),
 	)
 	if a.since(core.Generation20) {
-		change = append(change, allowed(operators, of(http.MethodPost, "/subscriptions/restart", (*call).restartGroups, nil))...)
+		change = append(change, requiring(operators, newRoute(http.MethodPost, "/subscriptions/restart", (*call).restartGroups, nil))...)
 	}
 
 	routes := slices.Concat(
-		allowed(consume, a.messageRoutes(group)...),
-		allowed(signedIn,
-			of(http.MethodGet, "/subscriptions", atLeader((*call).listGroups), nil),
-			of(http.MethodGet, "/subscriptions/{stream}", atLeader((*call).listGroups), nil),
-			of(http.MethodGet, group+"/info", atLeader((*call).groupInfo), nil),
+		requiring(mayConsume, a.messageRoutes(group)...),
+		requiring(signedIn,
+			newRoute(http.MethodGet, "/subscriptions", atLeader((*call).listGroups), nil),
+			newRoute(http.MethodGet, "/subscriptions/{stream}", atLeader((*call).listGroups), nil),
+			newRoute(http.MethodGet, group+"/info", atLeader((*call).groupInfo), nil),
 		),
 		change,
 	)
@@ -111,12 +111,12 @@ func (c *call) changeGroup(success int, t messageType, change func(done groupser
 		result groupservice.Result
 		reason string
 	}
-	known := make(chan outcome, 1) // buffered, so that reporting the result never blocks the log writer
-	change(func(result groupservice.Result, reason string) { known <- outcome{result, reason} })
+	outcomes := make(chan outcome, 1) // buffered, so that reporting the result never blocks the log writer
+	change(func(result groupservice.Result, reason string) { outcomes <- outcome{result, reason} })
 
 	var o outcome
 	select {
-	case o = <-known:
+	case o = <-outcomes:
 	case <-c.node.RepliesEnded():
 		return response{status: http.StatusServiceUnavailable}
 	}
@@ -130,9 +130,9 @@ func (c *call) changeGroup(success int, t messageType, change func(done groupser
 }
 
 func (c *call) createGroup() response {
-	s, refusal := c.groupSettings()
-	if refusal != nil {
-		return *refusal
+	s, rejection := c.groupSettings()
+	if rejection != nil {
+		return *rejection
 	}
 
 	return c.changeGroup(http.StatusCreated, typeGroupCreated, func(done groupservice.Done) {
@@ -141,9 +141,9 @@ func (c *call) createGroup() response {
 }
 
 func (c *call) updateGroup() response {
-	s, refusal := c.groupSettings()
-	if refusal != nil {
-		return *refusal
+	s, rejection := c.groupSettings()
+	if rejection != nil {
+		return *rejection
 	}
 
 	return c.changeGroup(http.StatusOK, typeGroupUpdated, func(done groupservice.Done) {
@@ -277,12 +277,12 @@ func (c *call) groupInfo(service *groupservice.Service) response {
 	links := c.groupLinks(&g.Settings)
 	connections := []groupConnection{}
 	for i := range g.Consumers {
-		one := &g.Consumers[i]
+		consumer := &g.Consumers[i]
 		connection := groupConnection{
-			From: one.From, User: cmp.Or(one.User, anonymousName), PerSecond: one.PerSecond, Processed: one.Total,
-			SinceMeasured: one.SinceLast, Extra: []groupMeasurement{}, Slots: one.Free, InFlight: one.InFlight, Name: one.Name,
+			From: consumer.From, User: cmp.Or(consumer.User, anonymousName), PerSecond: consumer.PerSecond, Processed: consumer.Total,
+			SinceMeasured: consumer.SinceLast, Extra: []groupMeasurement{}, Slots: consumer.Free, InFlight: consumer.InFlight, Name: consumer.Name,
 		}
-		for _, m := range one.Measured {
+		for _, m := range consumer.Measured {
 			connection.Extra = append(connection.Extra, groupMeasurement(m))
 		}
 		connections = append(connections, connection)

@@ -100,8 +100,9 @@ func (a *api) writeBody(w http.ResponseWriter, status int, body []byte) bool {
 // a slow client cannot hold up other requests.
 const maxBuilding = 4
 
-// build blocks until the server has a free slot for building a page of events. Call done to release the slot.
-func (c *call) build() (done func()) {
-	c.building <- struct{}{}
-	return func() { <-c.building }
+// acquireBuildSlot blocks until the server has a free slot for building a page of events. Call done to release the
+// slot.
+func (c *call) acquireBuildSlot() (done func()) {
+	c.buildSlots <- struct{}{}
+	return func() { <-c.buildSlots }
 }

@@ -30,11 +30,11 @@ func memoryServer(t *testing.T, network *memnet.Network) string {
 		}
 		c := &call{Request: r, api: a, control: http.NewResponseController(w)}
 		defer func() { c.received.End() }()
-		b, refusal := c.readBody(maxPost)
-		if refusal == nil {
-			refusal = &response{status: http.StatusOK, body: fmt.Append(nil, len(b))}
+		b, rejection := c.readBody(maxPost)
+		if rejection == nil {
+			rejection = &response{status: http.StatusOK, body: fmt.Append(nil, len(b))}
 		}
-		a.send(w, r, refusal)
+		a.send(w, r, rejection)
 	}))
 	a.server = &Server{}
 	require.NoError(t, s.Listener.Close())
@@ -46,9 +46,9 @@ func memoryServer(t *testing.T, network *memnet.Network) string {
 	return s.Listener.Addr().String()
 }
 
-// TestIdleClientsGiveWay checks that a large body gets the memory of a body that does not end, and of a reply that is
+// TestIdleClientsLoseTheirMemory checks that a large body gets the memory of a body that does not end, and of a reply that is
 // not read.
-func TestIdleClientsGiveWay(t *testing.T) {
+func TestIdleClientsLoseTheirMemory(t *testing.T) {
 	for name, request := range map[string]string{
 		"body":  "POST / HTTP/1.1\r\nHost: s\r\nContent-Length: 9000000\r\n\r\n" + string(make([]byte, 100_000)),
 		"reply": "GET / HTTP/1.1\r\nHost: s\r\n\r\n",
@@ -102,9 +102,9 @@ func TestNoMemoryForAReply(t *testing.T) {
 		})
 		return w
 	}
-	refused := send()
-	require.Equal(t, http.StatusServiceUnavailable, refused.Code)
-	require.Empty(t, refused.Header().Get("Etag"))
+	rejected := send()
+	require.Equal(t, http.StatusServiceUnavailable, rejected.Code)
+	require.Empty(t, rejected.Header().Get("Etag"))
 	busy.End()
 	require.Equal(t, 2*held.Block, send().Body.Len())
 }

@@ -31,25 +31,25 @@ const (
 // messageRoutes returns the routes that fetch, ack and nack a group's messages. The last matching route wins, so
 // register these before routes such as /info, which the {count} variable would also match.
 func (a *api) messageRoutes(group string) []route {
-	of := func(method, path, media string, serve func(*call) response) route {
+	newRoute := func(method, path, media string, serve func(*call) response) route {
 		return route{method: method, path: group + path, produces: []string{media}, serve: serve}
 	}
-	processed := func(path string, nak bool) []route {
+	ackRoutes := func(path string, nak bool) []route {
 		return []route{
-			of(http.MethodPost, path, mediaJSON, func(c *call) response {
+			newRoute(http.MethodPost, path, mediaJSON, func(c *call) response {
 				return c.ackMessages(strings.Split(c.URL.Query().Get("ids"), ","), nak)
 			}),
-			of(http.MethodPost, path+"/{id}", mediaJSON, func(c *call) response { return c.ackMessages(c.params[2:], nak) }),
+			newRoute(http.MethodPost, path+"/{id}", mediaJSON, func(c *call) response { return c.ackMessages(c.params[2:], nak) }),
 		}
 	}
 
 	return slices.Concat(
 		[]route{
-			of(http.MethodGet, "", mediaMessages, func(c *call) response { return c.readMessages("1") }),
-			of(http.MethodGet, "/{count}", mediaMessages, func(c *call) response { return c.readMessages(c.params[2]) }),
+			newRoute(http.MethodGet, "", mediaMessages, func(c *call) response { return c.readMessages("1") }),
+			newRoute(http.MethodGet, "/{count}", mediaMessages, func(c *call) response { return c.readMessages(c.params[2]) }),
 		},
-		processed("/ack", false),
-		processed("/nack", true),
+		ackRoutes("/ack", false),
+		ackRoutes("/nack", true),
 	)
 }
 
@@ -68,7 +68,7 @@ func (c *call) readMessages(count string) response {
 		return response{status: http.StatusUnauthorized, media: c.media}
 	}
 
-	defer c.build()()
+	defer c.acquireBuildSlot()()
 	taken, ok := c.groups.Take(stream, group, int(n), maxMessageBytes)
 	if !ok {
 		answer := response{status: http.StatusNotFound, media: c.media}
@@ -82,7 +82,7 @@ func (c *call) readMessages(count string) response {
 	if err != nil {
 		return serverError(core.TextReadFailed)
 	}
-	return response{status: http.StatusOK, media: c.media, body: dotnet.EncodeIndented(c.complete(f))}
+	return response{status: http.StatusOK, media: c.media, body: dotnet.EncodeIndented(c.fillNulls(f))}
 }
 
 // messagesFeed builds a feed of a group's messages, newest first. Each entry has links to ack and nack its message.
@@ -91,12 +91,12 @@ func (c *call) messagesFeed(stream, group string, count int, taken []groups.Take
 	ids := make([]string, len(taken))
 	for i := range taken {
 		var event, link []byte
-		about, followed := taken[i].Resolved()
-		if about != nil {
-			event = about.Encoded
+		eventRecord, linkRecord := taken[i].Resolved()
+		if eventRecord != nil {
+			event = eventRecord.Encoded
 		}
-		if followed != nil {
-			link = followed.Encoded
+		if linkRecord != nil {
+			link = linkRecord.Encoded
 		}
 
 		var err error
@@ -146,11 +146,11 @@ func (c *call) ackMessages(texts []string, nak bool) response {
 	}
 
 	key := []byte(groupservice.Key(c.params[0], c.params[1]))
-	nobody := messages.ID(uuid.New()) // a random consumer ID, so that no real consumer has a slot freed
+	noConsumer := messages.ID(uuid.New()) // a random consumer ID, so that no real consumer has a slot freed
 	if nak {
-		c.groups.Nak(key, nobody, ids, nakActions[strings.ToLower(c.URL.Query().Get("action"))], nakText)
+		c.groups.Nak(key, noConsumer, ids, nakActions[strings.ToLower(c.URL.Query().Get("action"))], nakText)
 	} else {
-		c.groups.Ack(key, nobody, ids)
+		c.groups.Ack(key, noConsumer, ids)
 	}
 	return response{status: http.StatusAccepted}
 }

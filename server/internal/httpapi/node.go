@@ -94,13 +94,13 @@ func (a *api) nodeRoutes() []route {
 			get("/info", (*call).info),
 			get("/gossip", (*call).gossip),
 		},
-		allowed(endpoints,
+		requiring(mayReadStats,
 			get("/stats", (*call).stats),
 			get("/stats/{part}", (*call).stats),
 			get("/stats/{part}/{part}", (*call).stats),
 			get("/stats/tcp", (*call).tcpStats),
 		),
-		allowed(operators, route{method: http.MethodPost, path: "/admin/shutdown", serve: (*call).shutDown}),
+		requiring(operators, route{method: http.MethodPost, path: "/admin/shutdown", serve: (*call).shutDown}),
 	)
 }
 
@@ -117,7 +117,7 @@ const (
 var pingMedia = []string{mediaJSON, "text/xml", "application/xml", mediaPlain}
 
 func servePing(c *call) response {
-	media := choose(c.Request, pingMedia)
+	media := negotiateMedia(c.Request, pingMedia)
 	if media == "" {
 		return response{status: http.StatusNotAcceptable, reason: reasonNoSuchFormat}
 	}
@@ -193,9 +193,9 @@ func (c *call) newerInfo(state string) response {
 		Properties []int  `json:"properties"` // an empty list in KurrentDB, and null in EventStoreDB
 	}
 
-	database, how := "", authentication{Type: "internal"}
+	database, auth := "", authentication{Type: "internal"}
 	if c.dialect.Kurrent {
-		database, how.Properties = c.dialect.Version(), []int{}
+		database, auth.Properties = c.dialect.Version(), []int{}
 	}
 
 	return c.json(http.StatusOK, struct {
@@ -204,7 +204,7 @@ func (c *call) newerInfo(state string) response {
 		State          string         `json:"state"`
 		Features       features       `json:"features"`
 		Authentication authentication `json:"authentication"`
-	}{database, c.dialect.Version(), state, features{c.identity.projectionsSystem, true, c.atomPub}, how})
+	}{database, c.dialect.Version(), state, features{c.identity.projectionsSystem, true, c.atomPub}, auth})
 }
 
 // member is the JSON form of one cluster node in the reply to GET /gossip.
@@ -360,8 +360,8 @@ func (c *call) tcpStats() response {
 	}
 
 	all := []connection{}
-	for _, one := range c.host.Connections() {
-		all = append(all, connection{one.Remote, one.Local, one.Received, true, false})
+	for _, conn := range c.host.Connections() {
+		all = append(all, connection{conn.Remote, conn.Local, conn.Received, true, false})
 	}
 	return c.json(http.StatusOK, all, cacheForASecond...)
 }

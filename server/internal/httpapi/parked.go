@@ -14,9 +14,9 @@ func (a *api) parkedRoutes() []route {
 		return nil
 	}
 
-	of := func(way string, backward bool) route {
+	newRoute := func(direction string, backward bool) route {
 		return route{
-			method: http.MethodGet, path: "/subscriptions/viewparkedmessages/{stream}/{group}/{from}/" + way + "/{count}",
+			method: http.MethodGet, path: "/subscriptions/viewparkedmessages/{stream}/{group}/{from}/" + direction + "/{count}",
 			produces: []string{mediaMessages}, allow: signedIn,
 			serve: func(c *call) response {
 				p := pageRequest{c.params[2], c.params[3], backward}
@@ -24,7 +24,7 @@ func (a *api) parkedRoutes() []route {
 			},
 		}
 	}
-	return []route{of("backward", true), of("forward", false)}
+	return []route{newRoute("backward", true), newRoute("forward", false)}
 }
 
 // restartGroups stops all persistent subscription groups and starts them again.

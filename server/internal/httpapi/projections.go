@@ -22,19 +22,19 @@ func (a *api) projectionRoutes() []route {
 	list := (*call).listProjections
 	none := func(c *call) response { return c.projectionList(nil) }
 	one := func(path string, serve func(*call, *projections.State) response) route {
-		return get("/projection/{name}"+path, ofProjection(serve))
+		return get("/projection/{name}"+path, withProjection(serve))
 	}
 	command := func(name string, do func(projection string) error) route {
 		return route{method: http.MethodPost, path: "/projection/{name}/command/" + name, produces: jsonOnly, serve: projectionCommand(do)}
 	}
-	turn := func(on bool) func(string) error {
+	setEnabled := func(on bool) func(string) error {
 		return func(projection string) error {
 			a.projector.Switch(projection, on)
 			return nil
 		}
 	}
 
-	forUsers := allowed(signedIn,
+	forUsers := requiring(signedIn,
 		get("/projections/any", list), get("/projections/all-non-transient", list), get("/projections/continuous", list),
 		get("/projections/onetime", none), get("/projections/transient", none),
 		one("", func(c *call, p *projections.State) response {
@@ -45,15 +45,15 @@ func (a *api) projectionRoutes() []route {
 		}),
 		// These two routes reply with an empty body, because a system projection writes its results to streams.
 		one("/state", (*call).projectionState), one("/result", (*call).projectionState),
-		route{method: http.MethodGet, path: "/projection/{name}/query", serve: ofProjection((*call).projectionQuery)},
-		command("enable", turn(true)), command("disable", turn(false)), command("abort", turn(false)), command("reset", a.projector.Reset),
-		route{method: http.MethodPost, path: "/projections/continuous", consumes: anyMedia, serve: refuseScript},
-		route{method: http.MethodPut, path: "/projection/{name}/query", consumes: anyMedia, serve: refuseScript},
+		route{method: http.MethodGet, path: "/projection/{name}/query", serve: withProjection((*call).projectionQuery)},
+		command("enable", setEnabled(true)), command("disable", setEnabled(false)), command("abort", setEnabled(false)), command("reset", a.projector.Reset),
+		route{method: http.MethodPost, path: "/projections/continuous", consumes: anyMedia, serve: rejectScript},
+		route{method: http.MethodPut, path: "/projection/{name}/query", consumes: anyMedia, serve: rejectScript},
 	)
 
-	forOperators := allowed(operators,
+	forOperators := requiring(operators,
 		one("/config", (*call).projectionConfig),
-		route{method: http.MethodDelete, path: "/projection/{name}", produces: jsonOnly, serve: ofProjection((*call).deleteProjection)},
+		route{method: http.MethodDelete, path: "/projection/{name}", produces: jsonOnly, serve: withProjection((*call).deleteProjection)},
 	)
 	if a.since(core.Generation20) {
 		forOperators = append(forOperators, route{
@@ -64,17 +64,17 @@ func (a *api) projectionRoutes() []route {
 	return slices.Concat(forUsers, forOperators)
 }
 
-// refuseScript rejects a request to create or update a JavaScript projection, which this server cannot run.
-func refuseScript(*call) response {
+// rejectScript rejects a request to create or update a JavaScript projection, which this server cannot run.
+func rejectScript(*call) response {
 	const text = "The embedded server has only the system projections. Use a real server for projections in JavaScript."
 	return response{status: http.StatusNotImplemented, media: mediaPlain, body: []byte(text)}
 }
 
 var neverCached = []string{"Cache-Control", "max-age=0, no-cache, must-revalidate", "Vary", "Accept"}
 
-// ofProjection returns a handler that looks up the projection named in the path and passes it to serve. The handler
+// withProjection returns a handler that looks up the projection named in the path and passes it to serve. The handler
 // replies with 404 if there is no such projection.
-func ofProjection(serve func(*call, *projections.State) response) func(*call) response {
+func withProjection(serve func(*call, *projections.State) response) func(*call) response {
 	return func(c *call) response {
 		known := c.projector.States()
 		for i := range known {
@@ -88,8 +88,8 @@ func ofProjection(serve func(*call, *projections.State) response) func(*call) re
 
 var noProjection = response{status: http.StatusNotFound, media: mediaPlain, body: []byte("Not Found")}
 
-// deleteRefused is the error that an administrator gets for trying to delete a system projection.
-var deleteRefused = response{
+// deleteRejected is the error that an administrator gets for trying to delete a system projection.
+var deleteRejected = response{
 	status: http.StatusInternalServerError, reason: "Failed", media: mediaPlain,
 	body: []byte("We currently don't allow for the deletion of System Projections."),
 }
@@ -165,7 +165,7 @@ func (c *call) projectionConfig(*projections.State) response {
 
 // projectionCommand returns a handler that runs do on the projection named in the path. Only administrators may use it.
 func projectionCommand(do func(projection string) error) func(*call) response {
-	return ofProjection(func(c *call, p *projections.State) response {
+	return withProjection(func(c *call, p *projections.State) response {
 		if !c.user.IsAdmin() {
 			return notAuthorized
 		}
@@ -196,5 +196,5 @@ func (c *call) deleteProjection(*projections.State) response {
 	if !c.user.IsAdmin() {
 		return notAuthorized
 	}
-	return deleteRefused
+	return deleteRejected
 }

@@ -29,22 +29,22 @@ import (
 
 // api routes HTTP requests and holds the state that all handlers share.
 type api struct {
-	node      *core.Node
-	users     *users.Service
-	groups    *groupservice.Service
-	projector *projections.Projector // nil if projections are disabled
-	host      Host
-	dialect   *core.Rules
-	log       *slog.Logger
-	server    *Server
-	routes    []route
-	identity  Identity
-	started   time.Time
-	atomPub   bool         // whether the stream routes are enabled
-	null      any          // encodes a missing JSON value: omitted before 21.6, null since
-	hashes    maphash.Seed // seeds the hash in ETags, from 20.6 on
-	memory    *held.Memory
-	building  chan struct{} // a semaphore that limits how many pages are built at once
+	node       *core.Node
+	users      *users.Service
+	groups     *groupservice.Service
+	projector  *projections.Projector // nil if projections are disabled
+	host       Host
+	dialect    *core.Rules
+	log        *slog.Logger
+	server     *Server
+	routes     []route
+	identity   Identity
+	started    time.Time
+	atomPub    bool         // whether the stream routes are enabled
+	null       any          // encodes a missing JSON value: omitted before 21.6, null since
+	eTagSeed   maphash.Seed // seeds the hash in ETags, from 20.6 on
+	memory     *held.Memory
+	buildSlots chan struct{} // a semaphore that limits how many pages are built at once
 }
 
 // route maps an HTTP method and a path pattern to a handler. If several routes match a request, the last wins. A route
@@ -52,20 +52,20 @@ type api struct {
 type route struct {
 	method, path string
 	serve        func(*call) response
-	consumes     []string // the media types allowed for the request body; nil allows any
-	produces     []string // the media types offered for the reply, default first; nil skips negotiation
-	allow        right    // who may use the route from 20.6 on; nil allows everyone
-	segments     []string // the path, split at its slashes
+	consumes     []string   // the media types allowed for the request body; nil allows any
+	produces     []string   // the media types offered for the reply, default first; nil skips negotiation
+	allow        permission // who may use the route from 20.6 on; nil allows everyone
+	segments     []string   // the path, split at its slashes
 }
 
 // call is the argument of every handler: a request, plus the results of authenticating and routing it.
 type call struct {
 	*http.Request
 	*api
-	user   *access.User // nil for an anonymous user
-	params []string     // the values of the variables in the path
-	media  string       // the media type negotiated for the reply
-	body   string       // the media type of the request body
+	user      *access.User // nil for an anonymous user
+	params    []string     // the values of the variables in the path
+	media     string       // the media type negotiated for the reply
+	bodyMedia string       // the media type of the request body
 
 	control  *http.ResponseController
 	received *held.Transfer // the memory reserved for the request body; nil if the body is small
@@ -83,8 +83,8 @@ type response struct {
 	afterSend func()                      // if set, runs after the reply has been sent
 	stream    func(w http.ResponseWriter) // if set, writes the whole reply, and the other fields are ignored
 
-	noChallenge bool // omit the WWW-Authenticate header from a 401 reply
-	explained   bool // send the reason as the body when emulating 23.10 or later
+	noChallenge  bool // omit the WWW-Authenticate header from a 401 reply
+	reasonInBody bool // send the reason as the body when emulating 23.10 or later
 }
 
 // Media types that several resources use.
@@ -109,14 +109,14 @@ const (
 const (
 	maxSmallBody   = 64 << 10         // limits request bodies that contain settings or a user account
 	maxCredentials = 8 << 10          // limits the combined length of login and password
-	hijackDeadline = 10 * time.Second // limits the time to write a reply to a hijacked connection
+	hijackTimeout  = 10 * time.Second // limits the time to write a reply to a hijacked connection
 )
 
-func newAPI(side *Server, cfg *Config) *api {
+func newAPI(server *Server, cfg *Config) *api {
 	a := &api{
 		node: cfg.Node, users: cfg.Users, groups: cfg.Groups, projector: cfg.Projections, host: cfg.Host, dialect: cfg.Dialect, log: cfg.Log,
-		server: side, identity: newNodeIdentity(cfg), started: time.Now(), hashes: maphash.MakeSeed(),
-		memory: cfg.Memory, building: make(chan struct{}, maxBuilding),
+		server: server, identity: newNodeIdentity(cfg), started: time.Now(), eTagSeed: maphash.MakeSeed(),
+		memory: cfg.Memory, buildSlots: make(chan struct{}, maxBuilding),
 		atomPub: cfg.AtomPub || cfg.Dialect.Generation < core.Generation20,
 	}
 	if a.since(core.Generation2110) {
@@ -153,9 +153,9 @@ func (a *api) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 // answer authenticates, routes and validates a request, then calls its handler. The checks run in EventStoreDB's order,
 // so that a request with several problems gets the same status from both servers.
 func (a *api) answer(w http.ResponseWriter, r *http.Request) response {
-	u, refusal := a.authenticate(r)
-	if refusal != nil {
-		return *refusal
+	u, rejection := a.authenticate(r)
+	if rejection != nil {
+		return *rejection
 	}
 
 	matches := a.match(r)
@@ -180,22 +180,22 @@ func (a *api) answer(w http.ResponseWriter, r *http.Request) response {
 	defer func() { c.received.End() }()
 
 	if found.consumes != nil {
-		c.body, _, _ = mime.ParseMediaType(r.Header.Get("Content-Type"))
-		if !slices.Contains(found.consumes, c.body) && (c.body == "" || !slices.Equal(found.consumes, anyMedia)) {
+		c.bodyMedia, _, _ = mime.ParseMediaType(r.Header.Get("Content-Type"))
+		if !slices.Contains(found.consumes, c.bodyMedia) && (c.bodyMedia == "" || !slices.Equal(found.consumes, anyMedia)) {
 			return response{status: http.StatusUnsupportedMediaType, reason: reasonBadMediaType}
 		}
 	}
 	if found.produces != nil {
-		if c.media = choose(r, found.produces); c.media == "" {
+		if c.media = negotiateMedia(r, found.produces); c.media == "" {
 			return response{status: http.StatusNotAcceptable, reason: reasonNoSuchFormat}
 		}
 	}
 
 	if found.allow != nil && a.since(core.Generation20) && !found.allow(c) {
-		return noRight
+		return permissionDenied
 	}
 	if a.dialect.Generation == core.Generation50 {
-		if level := levelOf(found.route); level != nil && !level(c) {
+		if level := rolePermission(found.route); level != nil && !level(c) {
 			return response{status: http.StatusUnauthorized}
 		}
 	}
@@ -250,11 +250,11 @@ func (r *route) matches(segments []string) (vars []string, ok bool) {
 // formats maps the values of the ?format= parameter to media types. The parameter overrides the Accept header.
 var formats = map[string]string{"json": mediaJSON, "xml": "text/xml", "text": mediaPlain, "atom": "application/atom+xml"}
 
-// choose picks the media type of the reply from the types that a route offers. It returns "" if the client accepts none
-// of them.
-func choose(r *http.Request, gives []string) string {
+// negotiateMedia picks the media type of the reply from the types that a route offers. It returns "" if the client
+// accepts none of them.
+func negotiateMedia(r *http.Request, offered []string) string {
 	if format := r.URL.Query().Get("format"); format != "" {
-		if media := formats[strings.ToLower(format)]; slices.Contains(gives, media) {
+		if media := formats[strings.ToLower(format)]; slices.Contains(offered, media) {
 			return media
 		}
 		return ""
@@ -262,10 +262,10 @@ func choose(r *http.Request, gives []string) string {
 
 	accept := r.Header.Get("Accept")
 	if accept == "" {
-		return gives[0]
+		return offered[0]
 	}
 	for _, wanted := range mediaByWeight(accept) {
-		for _, media := range gives {
+		for _, media := range offered {
 			kind, _, _ := strings.Cut(media, "/")
 			if wanted == media || wanted == "*/*" || wanted == kind+"/*" {
 				return media
@@ -329,11 +329,11 @@ func (a *api) authenticate(r *http.Request) (*access.User, *response) {
 }
 
 func (a *api) wrongCredentials() *response {
-	refusal := &response{status: http.StatusUnauthorized}
+	rejection := &response{status: http.StatusUnauthorized}
 	if a.since(core.Generation20) {
-		refusal.header = []string{"Www-Authenticate", newerChallenge}
+		rejection.header = []string{"Www-Authenticate", newerChallenge}
 	}
-	return refusal
+	return rejection
 }
 
 // url turns a path into an absolute URL, using the host name that the client connected to.
@@ -356,7 +356,7 @@ func (a *api) send(w http.ResponseWriter, r *http.Request, answer *response) {
 
 	header["Content-Type"] = nil // keeps net/http from guessing a content type
 	switch {
-	case answer.explained && a.since(core.Generation2310):
+	case answer.reasonInBody && a.since(core.Generation2310):
 		header.Set("Content-Type", mediaPlain)
 		answer.body, answer.reason = []byte(answer.reason), ""
 	case answer.media != "":
@@ -369,7 +369,7 @@ func (a *api) send(w http.ResponseWriter, r *http.Request, answer *response) {
 			a.sendRaw(hijacker, answer, header)
 			return
 		}
-		if answer.isRefusalWithoutText() { // HTTP/2 has no status line, so send the reason as the body
+		if answer.isErrorWithoutText() { // HTTP/2 has no status line, so send the reason as the body
 			header.Set("Content-Type", mediaPlain+"; charset=utf-8")
 			answer.body = []byte(answer.reason)
 		}
@@ -381,8 +381,8 @@ func (a *api) send(w http.ResponseWriter, r *http.Request, answer *response) {
 	}
 }
 
-// isRefusalWithoutText reports whether the response is an error whose body does not explain the cause.
-func (r *response) isRefusalWithoutText() bool {
+// isErrorWithoutText reports whether the response is an error whose body does not explain the cause.
+func (r *response) isErrorWithoutText() bool {
 	hasText := len(r.body) > 0 && !bytes.Equal(r.body, noEvent)
 	return r.status >= http.StatusBadRequest && !hasText
 }
@@ -398,7 +398,7 @@ func (a *api) sendRaw(hijacker http.Hijacker, answer *response, header http.Head
 		return
 	}
 	defer conn.Close() //nolint:errcheck // there is nobody to report the error to
-	if conn.SetDeadline(time.Now().Add(hijackDeadline)) != nil {
+	if conn.SetDeadline(time.Now().Add(hijackTimeout)) != nil {
 		return
 	}
 	writeRaw(conn, answer, header)

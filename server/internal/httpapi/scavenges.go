@@ -21,10 +21,10 @@ func (a *api) scavengeRoutes() []route {
 		return []route{start}
 	}
 
-	start.serve, start.produces = (*call).beginScavenge, scavengeMedia
-	routes := allowed(operators, start)
+	start.serve, start.produces = (*call).startScavengeWithID, scavengeMedia
+	routes := requiring(operators, start)
 	if a.since(core.Generation226) {
-		routes = append(routes, allowed(operators, route{
+		routes = append(routes, requiring(operators, route{
 			method: http.MethodGet, path: "/admin/scavenge/current", serve: (*call).currentScavenge, produces: scavengeMedia,
 		})...)
 	}
@@ -51,20 +51,20 @@ func (c *call) startScavenge() response {
 	return response{status: http.StatusOK}
 }
 
-// beginScavenge starts a scavenge and replies with its ID, as EventStoreDB does from 20.6 on.
-func (c *call) beginScavenge() response {
-	id, begun, err := c.node.BeginScavenge(c.user)
+// startScavengeWithID starts a scavenge and replies with its ID, as EventStoreDB does from 20.6 on.
+func (c *call) startScavengeWithID() response {
+	id, started, err := c.node.BeginScavenge(c.user)
 	switch {
 	case err != nil:
 		return response{status: http.StatusServiceUnavailable, media: mediaPlain}
-	case !begun && c.since(core.Generation2310):
+	case !started && c.since(core.Generation2310):
 		return response{status: http.StatusBadRequest, media: mediaPlain, body: []byte("Scavenge is already running")}
 	}
 
 	answer := c.scavengeReply("ScavengeId: "+id, struct {
 		ID string `json:"scavengeId"`
 	}{id})
-	if !begun {
+	if !started {
 		answer.status = http.StatusBadRequest
 	}
 	return answer

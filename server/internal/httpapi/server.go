@@ -88,10 +88,10 @@ type Connection struct {
 
 // These limits keep a slow or misbehaving client from tying up the server.
 const (
-	headerDeadline = 10 * time.Second
-	idleDeadline   = time.Minute
-	answerDeadline = 2 * time.Minute
-	maxHeader      = 64 << 10
+	headerTimeout = 10 * time.Second
+	idleTimeout   = time.Minute
+	writeTimeout  = 2 * time.Minute
+	maxHeader     = 64 << 10
 )
 
 // These limits apply to each HTTP/2 connection. The values match EventStoreDB's.
@@ -109,9 +109,9 @@ func New(cfg *Config) *Server {
 	h.connections.open = make(map[net.Conn]*connection)
 	h.api = newAPI(h, cfg)
 
-	h.plain = &bodyDropper{&roomCheck{&originCheck{h.api, h.scheme, cfg.Advertise.Host, cfg.AnyHost}, &h.connections}}
+	h.plain = &bodyDropper{&capacityCheck{&originCheck{h.api, h.scheme, cfg.Advertise.Host, cfg.AnyHost}, &h.connections}}
 	// Browsers cannot make gRPC calls, so gRPC needs no check of the host or origin.
-	h.grpc = &roomCheck{cfg.GRPC, &h.connections}
+	h.grpc = &capacityCheck{cfg.GRPC, &h.connections}
 
 	h.server = http.Server{
 		Handler:   h,
@@ -119,12 +119,12 @@ func New(cfg *Config) *Server {
 		HTTP2: &http.HTTP2Config{
 			MaxConcurrentStreams: maxCalls, MaxReceiveBufferPerStream: callWindow, MaxReceiveBufferPerConnection: connectionWindow,
 			MaxReadFrameSize: 16 << 10, // matches EventStoreDB; Go clients allocate this much per bidirectional call
-			SendPingTimeout:  pingAfter, PingTimeout: pingAfter, WriteByteTimeout: answerDeadline,
+			SendPingTimeout:  pingAfter, PingTimeout: pingAfter, WriteByteTimeout: writeTimeout,
 		},
-		ReadHeaderTimeout: headerDeadline,
-		ReadTimeout:       idleDeadline,
-		WriteTimeout:      answerDeadline,
-		IdleTimeout:       idleDeadline,
+		ReadHeaderTimeout: headerTimeout,
+		ReadTimeout:       idleTimeout,
+		WriteTimeout:      writeTimeout,
+		IdleTimeout:       idleTimeout,
 		MaxHeaderBytes:    maxHeader,
 		ErrorLog:          slog.NewLogLogger(cfg.Log.Handler(), slog.LevelInfo),
 		ConnState:         h.connState,

@@ -44,8 +44,8 @@ const (
 )
 
 func (a *api) streamRoutes() []route {
-	get := func(path string, gives []string, serve func(*call) response) route {
-		return route{method: http.MethodGet, path: path, serve: serve, produces: gives}
+	get := func(path string, offered []string, serve func(*call) response) route {
+		return route{method: http.MethodGet, path: path, serve: serve, produces: offered}
 	}
 	page := func(path string, serve func(*call, pageRequest) response) []route {
 		backward := func(c *call) response { return serve(c, c.pageRequest(true)) }
@@ -58,29 +58,29 @@ func (a *api) streamRoutes() []route {
 
 	const stream, metadata, all = "/streams/{stream}", "/streams/{stream}/metadata", "/streams/$all"
 	return slices.Concat(
-		allowed(onStream(access.Write),
+		requiring(onStream(access.Write),
 			route{method: http.MethodPost, path: stream, serve: (*call).postEvents, consumes: postMedia},
 			route{method: http.MethodPost, path: stream + "/incoming/{id}", serve: (*call).postIdempotently, consumes: []string{mediaFeed, mediaJSON}},
 		),
-		allowed(onStream(access.Delete), route{method: http.MethodDelete, path: stream, serve: (*call).deleteStream}),
-		allowed(onStream(access.Read),
+		requiring(onStream(access.Delete), route{method: http.MethodDelete, path: stream, serve: (*call).deleteStream}),
+		requiring(onStream(access.Read),
 			get(stream, feedMedia, func(c *call) response { return c.streamPage(c.params[0], c.pageRequest(true)) }),
 			get(stream+"/{number}", eventMedia, func(c *call) response { return c.streamEvent(c.params[0], c.params[1]) }),
 		),
-		allowed(onStream(access.Read), page(stream, func(c *call, p pageRequest) response { return c.streamPage(c.params[0], p) })...),
-		allowed(onMetadata(access.Write), route{method: http.MethodPost, path: metadata, serve: (*call).postMetadata, consumes: postMedia}),
-		allowed(onMetadata(access.Read),
+		requiring(onStream(access.Read), page(stream, func(c *call, p pageRequest) response { return c.streamPage(c.params[0], p) })...),
+		requiring(onMetadata(access.Write), route{method: http.MethodPost, path: metadata, serve: (*call).postMetadata, consumes: postMedia}),
+		requiring(onMetadata(access.Read),
 			get(metadata, eventMedia, func(c *call) response { return c.metadataEvent("head") }),
 			get(metadata+"/{number}", eventMedia, func(c *call) response { return c.metadataEvent(c.params[1]) }),
 		),
-		allowed(onMetadata(access.Read), page(metadata, func(c *call, p pageRequest) response { return c.streamPage(store.MetastreamPrefix+c.params[0], p) })...),
-		allowed(readAll, get(all, feedMedia, func(c *call) response { return c.allPage(c.pageRequest(true)) })),
-		allowed(readAll, page(all, (*call).allPage)...),
+		requiring(onMetadata(access.Read), page(metadata, func(c *call, p pageRequest) response { return c.streamPage(store.MetastreamPrefix+c.params[0], p) })...),
+		requiring(mayReadAll, get(all, feedMedia, func(c *call) response { return c.allPage(c.pageRequest(true)) })),
+		requiring(mayReadAll, page(all, (*call).allPage)...),
 	)
 }
 
 func badRequest(format string, args ...any) response {
-	return response{status: http.StatusBadRequest, reason: fmt.Sprintf(format, args...), explained: true}
+	return response{status: http.StatusBadRequest, reason: fmt.Sprintf(format, args...), reasonInBody: true}
 }
 
 // parseNumber parses a decimal integer from a request, and reports whether it is valid.
@@ -105,11 +105,11 @@ func badHeader(name string) *response {
 	return &answer
 }
 
-// boolHeader parses a request header that must be "true" or "false". It returns standard if the header is absent.
-func (c *call) boolHeader(name string, standard bool) (value bool, refusal *response) {
+// boolHeader parses a request header that must be "true" or "false". It returns defaultValue if the header is absent.
+func (c *call) boolHeader(name string, defaultValue bool) (value bool, rejection *response) {
 	switch text := c.Header.Get(name); {
 	case text == "":
-		return standard, nil
+		return defaultValue, nil
 	case strings.EqualFold(text, "true"):
 		return true, nil
 	case strings.EqualFold(text, "false"):
@@ -129,8 +129,8 @@ func (c *call) requireLeader() (bool, *response) {
 // resolveLinks reports whether a read should resolve link events. From 20.6 on, EventStoreDB resolves links even if the
 // request header says false, so we do too.
 func (c *call) resolveLinks() (bool, *response) {
-	resolve, refusal := c.boolHeader(headerResolveLinks, true)
-	return resolve || c.since(core.Generation20), refusal
+	resolve, rejection := c.boolHeader(headerResolveLinks, true)
+	return resolve || c.since(core.Generation20), rejection
 }
 
 func (c *call) expectedVersion() (int64, *response) {
@@ -162,7 +162,7 @@ func (c *call) eventID() (uuid.UUID, *response) {
 
 // bodyHasIDs reports whether the request body is a list of events, each with its own ID and type. If not, the body is
 // just the data of a single event.
-func (c *call) bodyHasIDs() bool { return c.body != mediaJSON && c.body != mediaRaw }
+func (c *call) bodyHasIDs() bool { return c.bodyMedia != mediaJSON && c.bodyMedia != mediaRaw }
 
 // postEvents appends the events in the request body to a stream. If the body is just the data of a single event, the
 // event's ID and type come from the request headers.
@@ -171,9 +171,9 @@ func (c *call) postEvents() response {
 	if !c.bodyHasIDs() && eventType == "" {
 		return badRequest("Must include an event type with the request either in body or as ES-EventType header.")
 	}
-	id, refusal := c.eventID()
-	if refusal != nil {
-		return *refusal
+	id, rejection := c.eventID()
+	if rejection != nil {
+		return *rejection
 	}
 
 	if !c.bodyHasIDs() && id == (uuid.UUID{}) {
@@ -202,9 +202,9 @@ func (c *call) postMetadata() response {
 		return badRequest("Invalid request. Stream must be non-empty string and should not be metastream")
 	}
 
-	id, refusal := c.eventID()
-	if refusal != nil {
-		return *refusal
+	id, rejection := c.eventID()
+	if rejection != nil {
+		return *rejection
 	}
 	if eventType := c.Header.Get(headerEventType); eventType != "" && eventType != core.TypeMetadata {
 		return badRequest("Bad Request. You should not include an event type for metadata.")
@@ -215,19 +215,19 @@ func (c *call) postMetadata() response {
 
 // post parses and validates the events in the request body, then appends them to stream.
 func (c *call) post(stream string, id uuid.UUID, eventType string) response {
-	expected, refusal := c.expectedVersion()
-	if refusal == nil {
-		_, refusal = c.requireLeader()
+	expected, rejection := c.expectedVersion()
+	if rejection == nil {
+		_, rejection = c.requireLeader()
 	}
-	if refusal != nil {
-		return *refusal
+	if rejection != nil {
+		return *rejection
 	}
 
-	body, refusal := c.readBody(maxPost)
-	if refusal != nil {
-		return *refusal
+	body, rejection := c.readBody(maxPost)
+	if rejection != nil {
+		return *rejection
 	}
-	if c.body != mediaRaw {
+	if c.bodyMedia != mediaRaw {
 		body = bytes.TrimPrefix(body, []byte("\uFEFF")) // some editors add a byte-order mark
 		if !utf8.Valid(body) || bytes.IndexByte(body, 0) >= 0 {
 			return badRequest("The body is not UTF-8, and JSON has to be. Convert it to UTF-8, or send it as %s.", mediaRaw)
@@ -239,7 +239,7 @@ func (c *call) post(stream string, id uuid.UUID, eventType string) response {
 		events = parseEvents(body)
 	} else {
 		events = []messages.NewEvent{{ID: id, Type: eventType, Data: body}}
-		if c.body == mediaJSON {
+		if c.bodyMedia == mediaJSON {
 			events[0].ContentType = 1
 		}
 	}
@@ -307,17 +307,17 @@ func writeFailure(result messages.OperationResult) response {
 
 func (c *call) deleteStream() response {
 	stream := c.params[0]
-	expected, refusal := c.expectedVersion()
-	if refusal == nil {
-		_, refusal = c.requireLeader()
+	expected, rejection := c.expectedVersion()
+	if rejection == nil {
+		_, rejection = c.requireLeader()
 	}
 	var hard bool
-	if refusal == nil {
-		hard, refusal = c.boolHeader(headerHardDelete, false)
+	if rejection == nil {
+		hard, rejection = c.boolHeader(headerHardDelete, false)
 	}
 	switch {
-	case refusal != nil:
-		return *refusal
+	case rejection != nil:
+		return *rejection
 	case expected < core.ExpectAny:
 		return response{status: http.StatusInternalServerError}
 	case !c.node.Access.Allowed(c.user, stream, access.Delete):
@@ -332,11 +332,11 @@ func (c *call) deleteStream() response {
 		return response{status: http.StatusNoContent, reason: "Stream deleted", media: mediaPlain}
 	}
 
-	refused := writeFailure(a.Result)
+	failure := writeFailure(a.Result)
 	if a.Result == messages.WrongExpectedVersion && c.since(core.Generation2110) {
-		refused.header = []string{"Es-Currentversion", strconv.FormatInt(a.CurrentVersion, 10)}
+		failure.header = []string{"Es-Currentversion", strconv.FormatInt(a.CurrentVersion, 10)}
 	}
-	return refused
+	return failure
 }
 
 // parseEvents parses a JSON array of events from a request body. It returns nil if the body is invalid or too large.

@@ -26,9 +26,9 @@ func (a *api) userRoutes() []route {
 	current := read("/users/$current", (*call).getCurrentUser)
 	current.allow = signedIn
 	change := write(http.MethodPost, "/users/{login}/command/change-password", (*call).changePassword)
-	change.allow = self
+	change.allow = sameUser
 
-	return allowed(admins,
+	return requiring(admins,
 		read("/users", (*call).listUsers),
 		read("/users/", (*call).listUsers),
 		read("/users/{login}", (*call).getUser),
@@ -99,9 +99,9 @@ type hrefRel struct {
 
 func (c *call) userInfo(d *users.Details) userInfo {
 	path := c.url("/users/" + escaped(d.Login))
-	able := "disable"
+	toggle := "disable"
 	if d.Disabled {
-		able = "enable"
+		toggle = "enable"
 	}
 
 	return userInfo{
@@ -111,7 +111,7 @@ func (c *call) userInfo(d *users.Details) userInfo {
 			{path + "/command/change-password", "change-password"},
 			{path, "edit"},
 			{path, "delete"},
-			{path + "/command/" + able, able},
+			{path + "/command/" + toggle, toggle},
 		},
 	}
 }
@@ -169,15 +169,15 @@ func (c *call) getCurrentUser() response {
 
 // decodeBody decodes the request body, which must be a JSON object, into v. On failure, it returns the reply to send.
 func (c *call) decodeBody(v any) *response {
-	b, refusal := c.readBody(maxSmallBody)
-	if refusal == nil && (!strings.HasPrefix(strings.TrimLeft(string(b), " \t\r\n"), "{") || json.Unmarshal(b, v) != nil) {
+	b, rejection := c.readBody(maxSmallBody)
+	if rejection == nil && (!strings.HasPrefix(strings.TrimLeft(string(b), " \t\r\n"), "{") || json.Unmarshal(b, v) != nil) {
 		// EventStoreDB answers an invalid body with 500, or with an empty 200 from 20.6 on, so we do too.
-		refusal = &response{status: http.StatusInternalServerError}
+		rejection = &response{status: http.StatusInternalServerError}
 		if c.since(core.Generation20) {
-			refusal.status = http.StatusOK
+			rejection.status = http.StatusOK
 		}
 	}
-	return refusal
+	return rejection
 }
 
 func (c *call) createUser() response {
@@ -186,8 +186,8 @@ func (c *call) createUser() response {
 		FullName, Password string
 		Groups             []string
 	}
-	if refusal := c.decodeBody(&m); refusal != nil {
-		return *refusal
+	if rejection := c.decodeBody(&m); rejection != nil {
+		return *rejection
 	}
 
 	if m.LoginName == nil {
@@ -212,24 +212,24 @@ func (c *call) updateUser() response {
 		FullName string
 		Groups   []string
 	}
-	if refusal := c.decodeBody(&m); refusal != nil {
-		return *refusal
+	if rejection := c.decodeBody(&m); rejection != nil {
+		return *rejection
 	}
 	return c.userChanged(c.params[0], c.users.Update(c.user, c.params[0], m.FullName, m.Groups))
 }
 
 func (c *call) resetPassword() response {
 	var m struct{ NewPassword string }
-	if refusal := c.decodeBody(&m); refusal != nil {
-		return *refusal
+	if rejection := c.decodeBody(&m); rejection != nil {
+		return *rejection
 	}
 	return c.userChanged(c.params[0], c.users.ResetPassword(c.user, c.params[0], dotnet.DecodeUTF8(m.NewPassword)))
 }
 
 func (c *call) changePassword() response {
 	var m struct{ CurrentPassword, NewPassword string }
-	if refusal := c.decodeBody(&m); refusal != nil {
-		return *refusal
+	if rejection := c.decodeBody(&m); rejection != nil {
+		return *rejection
 	}
 	return c.userChanged(c.params[0], c.users.ChangePassword(c.params[0], dotnet.DecodeUTF8(m.CurrentPassword), dotnet.DecodeUTF8(m.NewPassword)))
 }

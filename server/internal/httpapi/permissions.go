@@ -12,15 +12,15 @@ import (
 // since reports whether the server emulates EventStoreDB generation g or a later generation.
 func (a *api) since(g core.Generation) bool { return a.dialect.Generation >= g }
 
-// A right reports whether the user who made a request may use a route.
+// A permission reports whether the user who made a request may use a route.
 //
 // From 20.6 on, the router checks the route's allow field. For older versions, each handler does its own checks, and
 // 5.0 also has a role check in the router.
-type right func(*call) bool
+type permission func(*call) bool
 
-// levelOf returns the permission that EventStoreDB 5.0.2 to 5.0.12 require for a route, or nil if the route is public.
-// These versions look only at the user's roles.
-func levelOf(r *route) right {
+// rolePermission returns the permission that EventStoreDB 5.0.2 to 5.0.12 require for a route, or nil if the route is
+// public. These versions look only at the user's roles.
+func rolePermission(r *route) permission {
 	switch resource := r.segments[1]; {
 	// EventStoreDB 5.0 omits the check for pages that are read forward, so we do too.
 	case resource == "streams" && !strings.Contains(r.path, "/forward/"):
@@ -37,8 +37,8 @@ func levelOf(r *route) right {
 	return nil
 }
 
-// allowed makes the routes require permission r. A route that already has a permission keeps it.
-func allowed(r right, routes ...route) []route {
+// requiring makes the routes require permission r. A route that already has a permission keeps it.
+func requiring(r permission, routes ...route) []route {
 	for i := range routes {
 		if routes[i].allow == nil {
 			routes[i].allow = r
@@ -52,30 +52,30 @@ func signedIn(c *call) bool  { return c.user != nil }
 func operators(c *call) bool { return c.user.IsOperator() }
 func admins(c *call) bool    { return c.user.IsAdmin() }
 
-// self allows only the user whose login is in the path. It guards password changes, so even an administrator cannot use
-// that route for another account.
-func self(c *call) bool { return c.user != nil && c.user.Login == c.params[0] }
+// sameUser allows only the user whose login is in the path. It guards password changes, so even an administrator cannot
+// use that route for another account.
+func sameUser(c *call) bool { return c.user != nil && c.user.Login == c.params[0] }
 
-// endpoints reports whether the user may read the server's statistics.
-func endpoints(c *call) bool { return c.user != nil || !c.dialect.NoAnonymous }
+// mayReadStats reports whether the user may read the server's statistics.
+func mayReadStats(c *call) bool { return c.user != nil || !c.dialect.NoAnonymous }
 
-// consume reports whether the user may fetch, ack and nack the messages of a persistent subscription.
-func consume(c *call) bool {
+// mayConsume reports whether the user may fetch, ack and nack the messages of a persistent subscription.
+func mayConsume(c *call) bool {
 	return c.user != nil && c.node.Access.Allowed(c.user, c.params[0], access.Read)
 }
 
 // onStream returns a check that the ACL of the stream in the request's path grants r to the user.
-func onStream(r access.Right) right {
+func onStream(r access.Right) permission {
 	return func(c *call) bool { return c.node.Access.Allowed(c.user, c.params[0], r) }
 }
 
 // onMetadata returns a check that the user has access r to the metadata of the stream in the request's path.
-func onMetadata(r access.Right) right {
+func onMetadata(r access.Right) permission {
 	return func(c *call) bool { return c.node.Access.Allowed(c.user, store.MetastreamPrefix+c.params[0], r) }
 }
 
-// readAll reports whether the user may read $all.
-func readAll(c *call) bool { return c.node.Access.Allowed(c.user, access.AllStreams, access.Read) }
+// mayReadAll reports whether the user may read $all.
+func mayReadAll(c *call) bool { return c.node.Access.Allowed(c.user, access.AllStreams, access.Read) }
 
-// noRight is the reply when a user lacks the permission that a route requires.
-var noRight = response{status: http.StatusUnauthorized, noChallenge: true}
+// permissionDenied is the reply when a user lacks the permission that a route requires.
+var permissionDenied = response{status: http.StatusUnauthorized, noChallenge: true}
