@@ -18,7 +18,7 @@ func (c *call) allPage(p pageRequest) response {
 	}
 
 	m := messages.AllRead{Commit: -1, Prepare: -1, Backward: p.backward, ResolveLinks: true}
-	if p.from != "" && (p.from != "head" || !p.backward) {
+	if !p.startsAtHead() {
 		at, ok := parsePosition(p.from)
 		if !ok {
 			return badRequest("Invalid position argument: %s", p.from)
@@ -49,10 +49,13 @@ func (c *call) allPage(p pageRequest) response {
 	}
 
 	header := c.revalidateHeaders(last, c.media)
-	if full := len(events) == int(m.Count); full && !p.backward || p.backward && m.Commit >= 0 && m.Commit <= last {
+	fullForwardPage := !p.backward && len(events) == int(m.Count)
+	fixedBackwardPage := p.backward && m.Commit >= 0 && m.Commit <= last
+	if fullForwardPage || fixedBackwardPage {
 		header = c.cacheHeaders(access.AllStreams)
 	}
-	return response{status: http.StatusOK, media: c.media, header: header, body: dotnet.EncodeIndented(c.fillNulls(c.allFeed(&m, page, events)))}
+	f := c.allFeed(&m, page, events)
+	return response{status: http.StatusOK, media: c.media, header: header, body: dotnet.EncodeIndented(c.fillNulls(f))}
 }
 
 func (c *call) allFeed(m *messages.AllRead, p *messages.AllPage, events []messages.ResolvedEvent) *feed {
@@ -63,8 +66,12 @@ func (c *call) allFeed(m *messages.AllRead, p *messages.AllPage, events []messag
 	}
 
 	f := &feed{
-		Title: "All events", ID: self, Author: feedAuthor, Updated: updatedTime(events, 0), Entries: c.entries(events, !m.Backward),
-		Links: []feedLink{newLink(self, "self"), newLink(self+"/head/backward/"+count, "first")},
+		Title:   "All events",
+		ID:      self,
+		Author:  feedAuthor,
+		Updated: updatedTime(events, 0),
+		Entries: c.entries(events, !m.Backward),
+		Links:   []feedLink{newLink(self, "self"), newLink(self+"/head/backward/"+count, "first")},
 	}
 
 	full := len(events) == int(m.Count)

@@ -72,13 +72,20 @@ func newClusterMember(d *core.Rules, known *KnownMember) member {
 	identity := known.Identity
 	if !known.Known {
 		// The member has never been in contact, so report its HTTP address as its TCP address too.
-		identity.TCP, identity.Secure.Port = identity.HTTP, 0
+		identity.TCP = identity.HTTP
+		identity.Secure.Port = 0
 	}
 
 	m := newGossipMember(d, &identity, d.StateName(known.State))
-	m.InstanceID, m.TimeStamp, m.IsAlive = known.Instance, known.Time.UTC().Format(timeFormat), known.Alive
-	m.LastCommitPosition, m.WriterCheckpoint, m.ChaserCheckpoint = known.Commit, known.Writer, known.Writer
-	m.EpochPosition, m.EpochNumber, m.EpochID = known.Epoch.Position, known.Epoch.Number, known.Epoch.ID
+	m.InstanceID = known.Instance
+	m.TimeStamp = known.Time.UTC().Format(timeFormat)
+	m.IsAlive = known.Alive
+	m.LastCommitPosition = known.Commit
+	m.WriterCheckpoint = known.Writer
+	m.ChaserCheckpoint = known.Writer
+	m.EpochPosition = known.Epoch.Position
+	m.EpochNumber = known.Epoch.Number
+	m.EpochID = known.Epoch.ID
 	m.NodePriority = known.Priority
 	if m.IsReadOnlyReplica != nil {
 		*m.IsReadOnlyReplica = known.ReadOnly

@@ -107,7 +107,8 @@ func (c *call) streamPage(stream string, p pageRequest) response {
 	}
 
 	m := messages.StreamRead{Stream: stream, From: -1, Backward: p.backward}
-	if ok := p.from == "" || p.from == "head" && p.backward; !ok {
+	if !p.startsAtHead() {
+		var ok bool
 		if m.From, ok = parseNumber(p.from); !ok || m.From < 0 {
 			return badRequest("'%s' is not valid event number", p.from)
 		}
@@ -119,10 +120,10 @@ func (c *call) streamPage(stream string, p pageRequest) response {
 	}
 
 	var rejection *response
-	if m.ResolveLinks, rejection = c.resolveLinks(); rejection == nil {
-		_, rejection = c.requireLeader()
+	if m.ResolveLinks, rejection = c.resolveLinks(); rejection != nil {
+		return *rejection
 	}
-	if rejection != nil {
+	if _, rejection = c.requireLeader(); rejection != nil {
 		return *rejection
 	}
 
@@ -166,8 +167,13 @@ func serverError(text string) response {
 func (c *call) streamFeed(m *messages.StreamRead, p *messages.StreamPage, events []messages.ResolvedEvent) (f *feed, changes bool) {
 	self := c.url("/streams/" + escaped(m.Stream))
 	f = &feed{
-		Title: "Event stream '" + m.Stream + "'", ID: self, Stream: m.Stream, Author: feedAuthor, Updated: updatedTime(events, 0),
-		Entries: c.entries(events, !m.Backward), HeadOfStream: p.EndOfStream,
+		Title:        "Event stream '" + m.Stream + "'",
+		ID:           self,
+		Stream:       m.Stream,
+		Author:       feedAuthor,
+		Updated:      updatedTime(events, 0),
+		Entries:      c.entries(events, !m.Backward),
+		HeadOfStream: p.EndOfStream,
 	}
 
 	count := int64(m.Count)
@@ -181,7 +187,8 @@ func (c *call) streamFeed(m *messages.StreamRead, p *messages.StreamPage, events
 	var older bool
 	newer := true
 	if m.Backward {
-		f.HeadOfStream, f.Self = from == -1, self
+		f.HeadOfStream = from == -1
+		f.Self = self
 		if from == -1 {
 			from = p.Last
 			f.ETag = c.eTag(p.Last, mediaFeed)
@@ -232,7 +239,8 @@ func (c *call) entry(e *messages.ResolvedEvent, embed int, alone bool) feedEntry
 	original, stream, number := &e.Event, e.Event.Stream, e.Event.Number
 	out := feedEntry{Author: feedAuthor, Summary: e.Event.Type}
 	if e.HasLink {
-		original, stream, number, out.Summary = &e.Link, e.Link.Stream, e.Link.Number, core.TypeLink
+		original, stream, number = &e.Link, e.Link.Stream, e.Link.Number
+		out.Summary = core.TypeLink
 		if n, target, ok := core.ParseLink(e.Link.Data); ok {
 			stream, number = target, n
 		}
@@ -241,12 +249,14 @@ func (c *call) entry(e *messages.ResolvedEvent, embed int, alone bool) feedEntry
 	if embed > embedContent && e.HasEvent {
 		out.richEntry = newRichEntry(e, original, embed)
 	}
-	if (alone || embed == embedContent) && !e.HasLink && e.Event.ContentType == 1 {
+	wantsContent := alone || embed == embedContent
+	if wantsContent && !e.HasLink && e.Event.ContentType == 1 {
 		out.Content = newEventValue(&e.Event)
 	}
 
 	self := c.url("/streams/" + escaped(stream) + "/" + strconv.FormatInt(number, 10))
-	out.Title, out.ID = strconv.FormatInt(number, 10)+"@"+stream, self
+	out.Title = strconv.FormatInt(number, 10) + "@" + stream
+	out.ID = self
 	out.Updated = original.CreatedTime().Format(timeFormat)
 	out.Links = []feedLink{newLink(self, "edit"), newLink(self, "alternate")}
 	return out
@@ -255,8 +265,13 @@ func (c *call) entry(e *messages.ResolvedEvent, embed int, alone bool) feedEntry
 // newRichEntry builds the extra fields of a feed entry, with as much detail as the embed level asks for.
 func newRichEntry(e *messages.ResolvedEvent, original *messages.EventRecord, embed int) *richEntry {
 	r := &richEntry{
-		EventID: e.Event.ID, Type: e.Event.Type, Number: e.Event.Number, Stream: e.Event.Stream, IsJSON: e.Event.ContentType == 1,
-		PositionNumber: original.Number, PositionStream: original.Stream,
+		EventID:        e.Event.ID,
+		Type:           e.Event.Type,
+		Number:         e.Event.Number,
+		Stream:         e.Event.Stream,
+		IsJSON:         e.Event.ContentType == 1,
+		PositionNumber: original.Number,
+		PositionStream: original.Stream,
 	}
 	if embed < embedBody {
 		return r
@@ -343,7 +358,8 @@ func (c *call) description(stream string) response {
 
 	switch accept := c.Header.Get("Accept"); {
 	case accept == "":
-		answer.status, answer.reason = http.StatusNotAcceptable, "We are unable to represent the stream in the format requested."
+		answer.status = http.StatusNotAcceptable
+		answer.reason = "We are unable to represent the stream in the format requested."
 	case strings.Contains(accept, "*/*"):
 		answer.status = http.StatusNotAcceptable
 	}
@@ -371,10 +387,10 @@ func (c *call) streamEvent(stream, number string) response {
 	}
 
 	var rejection *response
-	if m.ResolveLinks, rejection = c.resolveLinks(); rejection == nil {
-		_, rejection = c.requireLeader()
+	if m.ResolveLinks, rejection = c.resolveLinks(); rejection != nil {
+		return *rejection
 	}
-	if rejection != nil {
+	if _, rejection = c.requireLeader(); rejection != nil {
 		return *rejection
 	}
 

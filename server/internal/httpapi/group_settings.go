@@ -30,17 +30,36 @@ type groupSettings struct {
 
 // defaultGroupSettings supplies the settings that an HTTP request leaves out. TCP clients use different defaults.
 var defaultGroupSettings = groupSettings{
-	MessageTimeout: 10_000, MaxRetries: 10, LiveBuffer: 500, Buffer: 500, ReadBatch: 20, CheckpointAfter: 1000,
-	MinCheckpoint: 10, MaxCheckpoint: 500, MaxSubscribers: 10, Strategy: groups.RoundRobin,
+	MessageTimeout:  10_000,
+	MaxRetries:      10,
+	LiveBuffer:      500,
+	Buffer:          500,
+	ReadBatch:       20,
+	CheckpointAfter: 1000,
+	MinCheckpoint:   10,
+	MaxCheckpoint:   500,
+	MaxSubscribers:  10,
+	Strategy:        groups.RoundRobin,
 }
 
 // toSettings converts the settings from their JSON form to the type that the group service uses.
 func (s *groupSettings) toSettings(stream, group string) *groups.Settings {
 	return &groups.Settings{
-		Stream: stream, Group: group, ResolveLinks: s.ResolveLinks, Statistics: s.ExtraStatistics, MessageTimeout: s.MessageTimeout,
-		StartFrom: s.StartFrom, LiveBuffer: s.LiveBuffer, Buffer: s.Buffer, MaxRetries: s.MaxRetries, ReadBatch: s.ReadBatch,
-		CheckpointAfter: s.CheckpointAfter, CheckpointMin: s.MinCheckpoint, CheckpointMax: s.MaxCheckpoint,
-		MaxConsumers: s.MaxSubscribers, Strategy: s.Strategy,
+		Stream:          stream,
+		Group:           group,
+		ResolveLinks:    s.ResolveLinks,
+		Statistics:      s.ExtraStatistics,
+		MessageTimeout:  s.MessageTimeout,
+		StartFrom:       s.StartFrom,
+		LiveBuffer:      s.LiveBuffer,
+		Buffer:          s.Buffer,
+		MaxRetries:      s.MaxRetries,
+		ReadBatch:       s.ReadBatch,
+		CheckpointAfter: s.CheckpointAfter,
+		CheckpointMin:   s.MinCheckpoint,
+		CheckpointMax:   s.MaxCheckpoint,
+		MaxConsumers:    s.MaxSubscribers,
+		Strategy:        s.Strategy,
 	}
 }
 
@@ -51,10 +70,21 @@ func (c *call) fromSettings(s *groups.Settings) groupSettings {
 	}
 
 	return groupSettings{
-		ResolveLinks: s.ResolveLinks, StartFrom: s.StartFrom, StartPosition: position, MessageTimeout: s.MessageTimeout, ExtraStatistics: s.Statistics,
-		MaxRetries: s.MaxRetries, LiveBuffer: s.LiveBuffer, Buffer: s.Buffer, ReadBatch: s.ReadBatch,
-		PreferRoundRobin: s.Strategy == groups.RoundRobin, CheckpointAfter: s.CheckpointAfter, MinCheckpoint: s.CheckpointMin,
-		MaxCheckpoint: s.CheckpointMax, MaxSubscribers: s.MaxConsumers, Strategy: s.Strategy,
+		ResolveLinks:     s.ResolveLinks,
+		StartFrom:        s.StartFrom,
+		StartPosition:    position,
+		MessageTimeout:   s.MessageTimeout,
+		ExtraStatistics:  s.Statistics,
+		MaxRetries:       s.MaxRetries,
+		LiveBuffer:       s.LiveBuffer,
+		Buffer:           s.Buffer,
+		ReadBatch:        s.ReadBatch,
+		PreferRoundRobin: s.Strategy == groups.RoundRobin,
+		CheckpointAfter:  s.CheckpointAfter,
+		MinCheckpoint:    s.CheckpointMin,
+		MaxCheckpoint:    s.CheckpointMax,
+		MaxSubscribers:   s.MaxConsumers,
+		Strategy:         s.Strategy,
 	}
 }
 

@@ -175,7 +175,8 @@ func (c *call) replayParked() response {
 	}
 
 	return c.changeGroup(http.StatusOK, typeGroupReplayed, func(done groupservice.Done) {
-		done(c.groups.Replay(c.user, c.params[0], c.params[1], stopAt))
+		result, reason := c.groups.Replay(c.user, c.params[0], c.params[1], stopAt)
+		done(result, reason)
 	})
 }
 
@@ -189,7 +190,9 @@ func (c *call) groupLinks(s *groups.Settings) groupLinks {
 	path := c.url("/subscriptions/" + stream + "/" + group)
 	return groupLinks{
 		parked:   c.url("/streams/%24persistentsubscription-" + stream + "::" + group + "-parked"),
-		messages: path + "/1", info: path + "/info", replay: path + "/replayParked",
+		messages: path + "/1",
+		info:     path + "/info",
+		replay:   path + "/replayParked",
 	}
 }
 
@@ -247,10 +250,12 @@ func (c *call) groupPositions(g *groups.Stats) groupPositions {
 	}
 
 	// In replies that have the string fields, a missing position is reported as the number 0 and a null string.
-	if p.LastProcessed = max(g.Checkpoint, 0); g.CheckpointText != "" {
+	p.LastProcessed = max(g.Checkpoint, 0)
+	if g.CheckpointText != "" {
 		p.LastProcessedText = g.CheckpointText
 	}
-	if p.LastKnown = max(g.LastKnown, 0); g.LastKnownText != "" {
+	p.LastKnown = max(g.LastKnown, 0)
+	if g.LastKnownText != "" {
 		p.LastKnownText = g.LastKnownText
 	}
 	return p
@@ -279,8 +284,15 @@ func (c *call) groupInfo(service *groupservice.Service) response {
 	for i := range g.Consumers {
 		consumer := &g.Consumers[i]
 		connection := groupConnection{
-			From: consumer.From, User: cmp.Or(consumer.User, anonymousName), PerSecond: consumer.PerSecond, Processed: consumer.Total,
-			SinceMeasured: consumer.SinceLast, Extra: []groupMeasurement{}, Slots: consumer.Free, InFlight: consumer.InFlight, Name: consumer.Name,
+			From:          consumer.From,
+			User:          cmp.Or(consumer.User, anonymousName),
+			PerSecond:     consumer.PerSecond,
+			Processed:     consumer.Total,
+			SinceMeasured: consumer.SinceLast,
+			Extra:         []groupMeasurement{},
+			Slots:         consumer.Free,
+			InFlight:      consumer.InFlight,
+			Name:          consumer.Name,
 		}
 		for _, m := range consumer.Measured {
 			connection.Extra = append(connection.Extra, groupMeasurement(m))

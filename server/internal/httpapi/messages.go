@@ -108,8 +108,11 @@ func (c *call) messagesFeed(stream, group string, count int, taken []groups.Take
 
 	self := c.url("/subscriptions/" + escaped(stream) + "/" + escaped(group))
 	f := &feed{
-		Title: "Messages for '" + stream + "/" + group + "'", ID: self, Author: feedAuthor,
-		Updated: updatedTime(events, len(events)-1), Entries: c.entries(events, true),
+		Title:   "Messages for '" + stream + "/" + group + "'",
+		ID:      self,
+		Author:  feedAuthor,
+		Updated: updatedTime(events, len(events)-1),
+		Entries: c.entries(events, true),
 	}
 	if len(ids) > 0 {
 		all := "?ids=" + strings.Join(ids, ",")

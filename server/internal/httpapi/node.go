@@ -61,12 +61,17 @@ func (e Endpoint) String() string { return net.JoinHostPort(e.IP, strconv.Itoa(e
 
 func newNodeIdentity(cfg *Config) Identity {
 	n := Identity{
-		Instance: uuid.New(), epoch: uuid.New(), // only the log writer may call Config.NewID
-		TCP: endpointOf(cfg.TCPURL), Secure: endpointOf(cfg.SecureURL), HTTP: endpointOf(cfg.URL), projectionsSystem: cfg.Projections != nil,
-		advertised: cfg.Advertise,
+		Instance:          uuid.New(), // only the log writer may call Config.NewID
+		epoch:             uuid.New(),
+		TCP:               endpointOf(cfg.TCPURL),
+		Secure:            endpointOf(cfg.SecureURL),
+		HTTP:              endpointOf(cfg.URL),
+		projectionsSystem: cfg.Projections != nil,
+		advertised:        cfg.Advertise,
 	}
 	if cfg.Dialect.TLS { // the TCP port uses TLS, so report it as the secure port
-		n.Secure, n.TCP.Port = n.TCP, 0
+		n.Secure = n.TCP
+		n.TCP.Port = 0
 	}
 	return n
 }
@@ -266,12 +271,18 @@ type gossipDocument struct {
 func newGossipMember(d *core.Rules, identity *Identity, state string) member {
 	n := identity.Advertised()
 	m := member{
-		State: state, InternalTCPIP: n.TCP.IP, InternalTCPPort: n.TCP.Port, ExternalTCPIP: n.TCP.IP, ExternalTCPPort: n.TCP.Port,
-		InternalSecureTCPPort: n.Secure.Port, ExternalSecureTCPPort: n.Secure.Port,
+		State:                 state,
+		InternalTCPIP:         n.TCP.IP,
+		InternalTCPPort:       n.TCP.Port,
+		ExternalTCPIP:         n.TCP.IP,
+		ExternalTCPPort:       n.TCP.Port,
+		InternalSecureTCPPort: n.Secure.Port,
+		ExternalSecureTCPPort: n.Secure.Port,
 	}
 
 	if d.LeaderNames {
-		m.httpEndPoint, m.IsReadOnlyReplica = &httpEndPoint{IP: n.HTTP.IP, Port: n.HTTP.Port}, new(bool)
+		m.httpEndPoint = &httpEndPoint{IP: n.HTTP.IP, Port: n.HTTP.Port}
+		m.IsReadOnlyReplica = new(bool)
 		if d.Kurrent {
 			m.InternalIP, m.InternalPort = n.HTTP.IP, n.HTTP.Port
 		}
@@ -370,5 +381,6 @@ func (c *call) shutDown() response {
 	if !c.user.IsOperator() {
 		return response{status: http.StatusUnauthorized}
 	}
-	return response{status: http.StatusOK, header: []string{"Content-Length", "0"}, afterSend: c.host.ShutDown()}
+	finishShutdown := c.host.ShutDown()
+	return response{status: http.StatusOK, header: []string{"Content-Length", "0"}, afterSend: finishShutdown}
 }

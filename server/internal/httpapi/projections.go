@@ -127,10 +127,24 @@ type projectionItem struct {
 func (c *call) projectionItem(p *projections.State) projectionItem {
 	url := c.url("/projection/" + p.Name) // system projection names need no escaping
 	return projectionItem{
-		Version: p.Version, Epoch: p.Epoch, EffectiveName: p.Name, Partitions: 1, Status: p.Status(), Name: p.Name, Mode: "Continuous",
-		Position: p.Position.String(), Progress: p.Progress, LastCheckpoint: p.Checkpoint.String(), Events: p.Events,
-		StatusURL: url, StateURL: url + "/state", ResultURL: url + "/result", QueryURL: url + "/query%3Fconfig=yes", ResultStreamURL: c.null,
-		EnableURL: url + "/command/enable", DisableURL: url + "/command/disable",
+		Version:         p.Version,
+		Epoch:           p.Epoch,
+		EffectiveName:   p.Name,
+		Partitions:      1,
+		Status:          p.Status(),
+		Name:            p.Name,
+		Mode:            "Continuous",
+		Position:        p.Position.String(),
+		Progress:        p.Progress,
+		LastCheckpoint:  p.Checkpoint.String(),
+		Events:          p.Events,
+		StatusURL:       url,
+		StateURL:        url + "/state",
+		ResultURL:       url + "/result",
+		QueryURL:        url + "/query%3Fconfig=yes",
+		ResultStreamURL: c.null,
+		EnableURL:       url + "/command/enable",
+		DisableURL:      url + "/command/disable",
 	}
 }
 

@@ -114,10 +114,20 @@ const (
 
 func newAPI(server *Server, cfg *Config) *api {
 	a := &api{
-		node: cfg.Node, users: cfg.Users, groups: cfg.Groups, projector: cfg.Projections, host: cfg.Host, dialect: cfg.Dialect, log: cfg.Log,
-		server: server, identity: newNodeIdentity(cfg), started: time.Now(), eTagSeed: maphash.MakeSeed(),
-		memory: cfg.Memory, buildSlots: make(chan struct{}, maxBuilding),
-		atomPub: cfg.AtomPub || cfg.Dialect.Generation < core.Generation20,
+		node:       cfg.Node,
+		users:      cfg.Users,
+		groups:     cfg.Groups,
+		projector:  cfg.Projections,
+		host:       cfg.Host,
+		dialect:    cfg.Dialect,
+		log:        cfg.Log,
+		server:     server,
+		identity:   newNodeIdentity(cfg),
+		started:    time.Now(),
+		eTagSeed:   maphash.MakeSeed(),
+		memory:     cfg.Memory,
+		buildSlots: make(chan struct{}, maxBuilding),
+		atomPub:    cfg.AtomPub || cfg.Dialect.Generation < core.Generation20,
 	}
 	if a.since(core.Generation2110) {
 		a.null = json.RawMessage("null")
@@ -181,7 +191,8 @@ func (a *api) answer(w http.ResponseWriter, r *http.Request) response {
 
 	if found.consumes != nil {
 		c.bodyMedia, _, _ = mime.ParseMediaType(r.Header.Get("Content-Type"))
-		if !slices.Contains(found.consumes, c.bodyMedia) && (c.bodyMedia == "" || !slices.Equal(found.consumes, anyMedia)) {
+		matchesWildcard := c.bodyMedia != "" && slices.Equal(found.consumes, anyMedia)
+		if !slices.Contains(found.consumes, c.bodyMedia) && !matchesWildcard {
 			return response{status: http.StatusUnsupportedMediaType, reason: reasonBadMediaType}
 		}
 	}
@@ -358,7 +369,8 @@ func (a *api) send(w http.ResponseWriter, r *http.Request, answer *response) {
 	switch {
 	case answer.reasonInBody && a.since(core.Generation2310):
 		header.Set("Content-Type", mediaPlain)
-		answer.body, answer.reason = []byte(answer.reason), ""
+		answer.body = []byte(answer.reason)
+		answer.reason = ""
 	case answer.media != "":
 		header.Set("Content-Type", answer.media+"; charset=utf-8")
 	}

@@ -21,7 +21,8 @@ func (a *api) scavengeRoutes() []route {
 		return []route{start}
 	}
 
-	start.serve, start.produces = (*call).startScavengeWithID, scavengeMedia
+	start.serve = (*call).startScavengeWithID
+	start.produces = scavengeMedia
 	routes := requiring(operators, start)
 	if a.since(core.Generation226) {
 		routes = append(routes, requiring(operators, route{

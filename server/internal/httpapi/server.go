@@ -117,9 +117,13 @@ func New(cfg *Config) *Server {
 		Handler:   h,
 		Protocols: new(http.Protocols),
 		HTTP2: &http.HTTP2Config{
-			MaxConcurrentStreams: maxCalls, MaxReceiveBufferPerStream: callWindow, MaxReceiveBufferPerConnection: connectionWindow,
-			MaxReadFrameSize: 16 << 10, // matches EventStoreDB; Go clients allocate this much per bidirectional call
-			SendPingTimeout:  pingAfter, PingTimeout: pingAfter, WriteByteTimeout: writeTimeout,
+			MaxConcurrentStreams:          maxCalls,
+			MaxReceiveBufferPerStream:     callWindow,
+			MaxReceiveBufferPerConnection: connectionWindow,
+			MaxReadFrameSize:              16 << 10, // matches EventStoreDB; Go clients allocate this much per bidirectional call
+			SendPingTimeout:               pingAfter,
+			PingTimeout:                   pingAfter,
+			WriteByteTimeout:              writeTimeout,
 		},
 		ReadHeaderTimeout: headerTimeout,
 		ReadTimeout:       idleTimeout,
@@ -244,5 +248,6 @@ func (g *originCheck) trustedHost(host string) bool {
 	if name, _, err := net.SplitHostPort(host); err == nil {
 		host = name
 	}
-	return strings.EqualFold(host, "localhost") || (g.advertised != "" && strings.EqualFold(host, g.advertised)) || net.ParseIP(strings.Trim(host, "[]")) != nil
+	isAdvertised := g.advertised != "" && strings.EqualFold(host, g.advertised)
+	return strings.EqualFold(host, "localhost") || isAdvertised || net.ParseIP(strings.Trim(host, "[]")) != nil
 }

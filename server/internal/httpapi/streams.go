@@ -216,10 +216,10 @@ func (c *call) postMetadata() response {
 // post parses and validates the events in the request body, then appends them to stream.
 func (c *call) post(stream string, id uuid.UUID, eventType string) response {
 	expected, rejection := c.expectedVersion()
-	if rejection == nil {
-		_, rejection = c.requireLeader()
-	}
 	if rejection != nil {
+		return *rejection
+	}
+	if _, rejection = c.requireLeader(); rejection != nil {
 		return *rejection
 	}
 
@@ -308,13 +308,13 @@ func writeFailure(result messages.OperationResult) response {
 func (c *call) deleteStream() response {
 	stream := c.params[0]
 	expected, rejection := c.expectedVersion()
-	if rejection == nil {
-		_, rejection = c.requireLeader()
+	if rejection != nil {
+		return *rejection
 	}
-	var hard bool
-	if rejection == nil {
-		hard, rejection = c.boolHeader(headerHardDelete, false)
+	if _, rejection = c.requireLeader(); rejection != nil {
+		return *rejection
 	}
+	hard, rejection := c.boolHeader(headerHardDelete, false)
 	switch {
 	case rejection != nil:
 		return *rejection
@@ -410,6 +410,9 @@ func (c *call) pageRequest(backward bool) pageRequest {
 	}
 	return p
 }
+
+// startsAtHead reports whether the client asked for the newest events, instead of giving a position to start from.
+func (p *pageRequest) startsAtHead() bool { return p.from == "" || p.from == "head" && p.backward }
 
 // size returns the number of events that the client asked for, and whether that number is valid.
 func (p *pageRequest) size() (int32, bool) {

@@ -170,14 +170,20 @@ func (c *call) getCurrentUser() response {
 // decodeBody decodes the request body, which must be a JSON object, into v. On failure, it returns the reply to send.
 func (c *call) decodeBody(v any) *response {
 	b, rejection := c.readBody(maxSmallBody)
-	if rejection == nil && (!strings.HasPrefix(strings.TrimLeft(string(b), " \t\r\n"), "{") || json.Unmarshal(b, v) != nil) {
-		// EventStoreDB answers an invalid body with 500, or with an empty 200 from 20.6 on, so we do too.
-		rejection = &response{status: http.StatusInternalServerError}
-		if c.since(core.Generation20) {
-			rejection.status = http.StatusOK
-		}
+	if rejection != nil {
+		return rejection
 	}
-	return rejection
+
+	isObject := strings.HasPrefix(strings.TrimLeft(string(b), " \t\r\n"), "{")
+	if isObject && json.Unmarshal(b, v) == nil {
+		return nil
+	}
+
+	// EventStoreDB answers an invalid body with 500, or with an empty 200 from 20.6 on, so we do too.
+	if c.since(core.Generation20) {
+		return &response{status: http.StatusOK}
+	}
+	return &response{status: http.StatusInternalServerError}
 }
 
 func (c *call) createUser() response {
@@ -199,7 +205,8 @@ func (c *call) createUser() response {
 	}
 
 	login := dotnet.DecodeUTF8(*m.LoginName)
-	answer := c.userChanged(login, c.users.Create(c.user, login, m.FullName, dotnet.DecodeUTF8(m.Password), m.Groups))
+	result := c.users.Create(c.user, login, m.FullName, dotnet.DecodeUTF8(m.Password), m.Groups)
+	answer := c.userChanged(login, result)
 	if answer.status == http.StatusOK {
 		answer.status = http.StatusCreated
 		answer.header = []string{"Location", c.url("/users/" + escaped(login))}
@@ -215,7 +222,8 @@ func (c *call) updateUser() response {
 	if rejection := c.decodeBody(&m); rejection != nil {
 		return *rejection
 	}
-	return c.userChanged(c.params[0], c.users.Update(c.user, c.params[0], m.FullName, m.Groups))
+	result := c.users.Update(c.user, c.params[0], m.FullName, m.Groups)
+	return c.userChanged(c.params[0], result)
 }
 
 func (c *call) resetPassword() response {
@@ -223,7 +231,8 @@ func (c *call) resetPassword() response {
 	if rejection := c.decodeBody(&m); rejection != nil {
 		return *rejection
 	}
-	return c.userChanged(c.params[0], c.users.ResetPassword(c.user, c.params[0], dotnet.DecodeUTF8(m.NewPassword)))
+	result := c.users.ResetPassword(c.user, c.params[0], dotnet.DecodeUTF8(m.NewPassword))
+	return c.userChanged(c.params[0], result)
 }
 
 func (c *call) changePassword() response {
@@ -231,5 +240,6 @@ func (c *call) changePassword() response {
 	if rejection := c.decodeBody(&m); rejection != nil {
 		return *rejection
 	}
-	return c.userChanged(c.params[0], c.users.ChangePassword(c.params[0], dotnet.DecodeUTF8(m.CurrentPassword), dotnet.DecodeUTF8(m.NewPassword)))
+	result := c.users.ChangePassword(c.params[0], dotnet.DecodeUTF8(m.CurrentPassword), dotnet.DecodeUTF8(m.NewPassword))
+	return c.userChanged(c.params[0], result)
 }
