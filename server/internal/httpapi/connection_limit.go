@@ -32,7 +32,7 @@ type connectionKey struct{}
 // add registers a new connection, and returns false if the caller must close it instead.
 //
 // At the connection limit, add evicts the connection that has been idle longest. If none can be evicted, the new
-// connection gets one of a few extra slots that only serve health checks.
+// connection gets one of a few extra slots that only serve health checks. If those are taken too, it is rejected.
 func (s *connections) add(conn net.Conn, log *slog.Logger) (*connection, bool) {
 	s.mu.Lock()
 	a := core.Admit(s.open, s.idlest)

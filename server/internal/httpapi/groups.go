@@ -235,7 +235,8 @@ func (c *call) listGroups(service *groupservice.Service) response {
 }
 
 // groupPositions reports a group's progress in JSON replies: its last checkpoint and the last event that it has seen.
-// From 21.6 on, each value is also sent as a string. For a group on $all, every version sends log positions as strings.
+// From 21.6 on, each value is also sent as a string. For a group on $all, the strings are log positions, and we send
+// them in every emulated version.
 type groupPositions struct {
 	LastProcessed     int64 `json:"lastProcessedEventNumber"`
 	LastProcessedText any   `json:"lastCheckpointedEventPosition,omitempty"`

@@ -115,7 +115,7 @@ type projectionItem struct {
 	StateURL           string  `json:"stateUrl"`
 	ResultURL          string  `json:"resultUrl"`
 	QueryURL           string  `json:"queryUrl"`
-	ResultStreamURL    any     `json:"resultStreamUrl,omitempty"` // always null or omitted
+	ResultStreamURL    any     `json:"resultStreamUrl,omitempty"` // system projections have none, so null or omitted
 	EnableURL          string  `json:"enableCommandUrl"`
 	DisableURL         string  `json:"disableCommandUrl"`
 	CheckpointStatus   string  `json:"checkpointStatus"`

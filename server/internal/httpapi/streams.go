@@ -373,7 +373,7 @@ func parseEvents(body []byte) []messages.NewEvent {
 // eventBytes converts the data or metadata of a posted event to the bytes to store. An object or array is stored as
 // indented JSON, even if it was sent inside a string. Any other string is stored as text, and other values as no data.
 //
-// Indenting stops once the result exceeds left bytes, so the caller must reject a result of that size.
+// Indenting stops once the result exceeds left bytes, so a longer result is incomplete and must be rejected.
 func eventBytes(value json.RawMessage, left int) (b []byte, isJSON bool) {
 	if len(value) == 0 {
 		return nil, false
