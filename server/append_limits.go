@@ -7,19 +7,21 @@ import (
 	"github.com/goeventstore/eventstore/server/internal/core"
 )
 
-// The largest values that KurrentDB 26.1 accepts for its limits of an append.
+// KurrentDB 26.1 rejects settings for the append size and the event size above these values, so we do too.
 const (
 	largestAppend = 256 << 20
 	largestEvent  = 16 << 20
 )
 
-// appendLimits checks the limits of an append as a real server does when it starts, and adds them to the rules.
+// appendLimits validates the configured size limits for appends and events, as a real server does at startup, and
+// stores them in rules.
 func (cfg *Config) appendLimits(rules *core.Rules) error {
 	size, event, largest := cfg.MaxAppendSize, cfg.MaxAppendEventSize, core.MaxEventSize
 	if rules.Kurrent {
 		largest = largestAppend
 	}
 	largestOfEvent := min(cmp.Or(size, largestEvent), largestEvent)
+
 	switch {
 	case size < 0 || size > largest:
 		return fmt.Errorf("Config.MaxAppendSize must be between 1 and %d bytes in this dialect, or 0 for the default, got %d", largest, size)
@@ -30,6 +32,7 @@ func (cfg *Config) appendLimits(rules *core.Rules) error {
 	case event == 0 && rules.Kurrent && size < largestEvent:
 		event = size
 	}
+
 	rules.MaxAppendSize, rules.MaxAppendEventSize = size, event
 	return nil
 }

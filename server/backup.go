@@ -29,21 +29,24 @@ func (s *Server) Backup(ctx context.Context, w io.Writer) error {
 	return s.backup(ctx, func(int64) io.Writer { return w })
 }
 
-// backup is Backup with a function that gets the size of the copy first.
+// backup writes a copy of the database to the writer that the callback returns. The callback receives the size of the
+// copy before any data is written.
 func (s *Server) backup(ctx context.Context, to func(size int64) io.Writer) error {
 	if s.disk == nil {
 		return ErrInMemory
 	}
+
 	out := &backupWriter{stop: s.stop, ctx: ctx}
 	if err := out.ended(); err != nil {
 		return err
 	}
+
 	err := s.disk.Backup(func(size int64) io.Writer {
 		out.to = to(size)
 		return out
 	})
 	if out.failed != nil {
-		err = out.failed // bbolt does not wrap it
+		err = out.failed // bbolt does not wrap the writer's error, so errors.Is would not find it
 	}
 	if err != nil {
 		return fmt.Errorf("back up %s: %w", s.disk.Path(), err)
@@ -51,12 +54,12 @@ func (s *Server) backup(ctx context.Context, to func(size int64) io.Writer) erro
 	return nil
 }
 
-// backupWriter ends a backup when its context ends or the server is closed.
+// backupWriter makes a backup interruptible: its writes fail once the context is done or the server is closed.
 type backupWriter struct {
 	ctx    context.Context //nolint:containedctx // an io.Writer gets no context
 	stop   <-chan struct{}
 	to     io.Writer
-	failed error // of the last Write
+	failed error // the error that the last Write returned
 }
 
 // Write implements io.Writer.
@@ -68,6 +71,7 @@ func (w *backupWriter) Write(b []byte) (n int, err error) {
 	return n, err
 }
 
+// ended returns the reason why the backup must stop, or nil if it can continue.
 func (w *backupWriter) ended() error {
 	select {
 	case <-w.ctx.Done():

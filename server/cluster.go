@@ -30,35 +30,36 @@ type Cluster struct {
 	cfg Config
 	log *slog.Logger
 
-	wake     chan struct{} // wakes run when the next event of the simulation has changed
+	wake     chan struct{} // tells the simulation loop to recompute its timer
 	stop     chan struct{}
-	electing chan struct{} // has a value while Elect runs
+	electing chan struct{} // a semaphore that lets only one Elect call run at a time
 	running  sync.WaitGroup
 	closing  sync.Once
 	err      error
 
 	mu          sync.Mutex
-	world       *quorum.World
+	world       *quorum.World // simulates elections, replication and gossip
 	slots       []*nodeSlot
-	toNotify    map[int]bool   // nodes whose state has changed since notifyNodes
-	rewrite     GossipRewriter // nil: gossip is sent as it is
-	rewriteHint HintRewriter   // nil: hints are sent as they are
-	changedCh   chan struct{}  // closed and replaced when the state of a node has changed
+	toNotify    map[int]bool   // the nodes that have not been notified of a state change yet
+	rewrite     GossipRewriter // lets a test alter gossip responses; may be nil
+	rewriteHint HintRewriter   // lets a test alter redirects to the leader; may be nil
+	changedCh   chan struct{}  // closed and replaced whenever a node's state changes, to wake waiters
 	closed      bool
 }
 
-// nodeSlot has the addresses of a node, and its server while it runs. The cluster's lock guards it.
+// nodeSlot holds what the cluster keeps about a node across restarts, such as its addresses, and points to the node
+// while it is running. The cluster's lock guards the fields.
 type nodeSlot struct {
 	cfg        Config
 	identity   httpapi.Identity
 	node       *clusterNode // nil while the node is down
-	restarting bool         // the node has ended by itself, and starts again after respawn
+	restarting bool         // the node has stopped itself and will restart after a delay
 }
 
-// portStep is the difference between the ports of two nodes if Config has port numbers.
+// portStep is added to each fixed port in Config for every further node, so that the nodes' ports do not collide.
 const portStep = 10
 
-// respawn is the time after which a node that has ended by itself starts again.
+// respawn is how long a node that has stopped itself stays down before it restarts.
 const respawn = time.Second
 
 // ErrNoNode is returned if the cluster has no node with the given number, or if that node is not running.
@@ -79,12 +80,14 @@ func StartCluster(nodes int, cfg Config) (*Cluster, error) {
 	case cfg.HTTP == Off:
 		return nil, errors.New("Config.HTTP must not be Off: the nodes of a cluster gossip over HTTP")
 	}
+
 	cfg, now := cfg.withDefaults()
 	cfg.Now = now
 	c := &Cluster{
 		cfg: cfg, log: cfg.Logger, wake: make(chan struct{}, 1), stop: make(chan struct{}),
 		electing: make(chan struct{}, 1), toNotify: make(map[int]bool), changedCh: make(chan struct{}),
 	}
+
 	id := uuid.New()
 	seed := uint64(0)
 	for _, b := range id[:8] {
@@ -94,6 +97,7 @@ func StartCluster(nodes int, cfg Config) (*Cluster, error) {
 	if !cfg.Dialect.rules().PublishesUncommitted() {
 		c.world.PublishOnlyCommitted()
 	}
+
 	var err error
 	for id := range nodes {
 		var p *nodeSlot
@@ -102,7 +106,9 @@ func StartCluster(nodes int, cfg Config) (*Cluster, error) {
 		}
 		c.slots = append(c.slots, p)
 	}
-	w := c.lock() // nodes do not gossip before all addresses are known
+
+	// Start all nodes under one lock, so that no node gossips before every address is known.
+	w := c.lock()
 	for id := 0; id < nodes && err == nil; id++ {
 		err = c.start(w, id)
 	}
@@ -110,19 +116,22 @@ func StartCluster(nodes int, cfg Config) (*Cluster, error) {
 	if err != nil {
 		return nil, errors.Join(err, c.Close())
 	}
+
 	c.running.Go(c.run)
 	c.log.LogAttrs(context.Background(), slog.LevelWarn, "all cluster nodes run in one process: use this cluster only for tests and demos",
 		slog.Int("nodes", nodes))
 	return c, nil
 }
 
-// newSlot returns the slot of a new node. Free ports are chosen at its first start.
+// newSlot creates the slot for a new node and derives the node's ports from its number. Port 0 stays 0, so that a free
+// port is chosen when the node first starts.
 func (c *Cluster) newSlot(id int) (*nodeSlot, error) {
 	p := &nodeSlot{cfg: c.cfg}
 	for _, addr := range []*string{&p.cfg.TCP, &p.cfg.HTTP, &p.cfg.Secure} {
 		if *addr == "" {
 			continue
 		}
+
 		host, port, err := net.SplitHostPort(*addr)
 		if err != nil {
 			return nil, err
@@ -131,6 +140,7 @@ func (c *Cluster) newSlot(id int) (*nodeSlot, error) {
 		if err != nil {
 			return nil, err
 		}
+
 		if n > 0 {
 			n += uint64(id) * portStep
 		}
@@ -139,7 +149,8 @@ func (c *Cluster) newSlot(id int) (*nodeSlot, error) {
 	return p, nil
 }
 
-// clusterHost implements quorum.Host and core.Cluster. The caller has the cluster's lock, except for Lock.
+// clusterHost lets the simulation and the nodes call back into the cluster. It implements quorum.Host and core.Cluster.
+// Every method except Lock requires the cluster's lock to be held.
 type clusterHost Cluster
 
 // Changed implements quorum.Host.
@@ -162,30 +173,35 @@ func (h *clusterHost) Node(id int) *core.Node {
 	return nil
 }
 
-// Restart implements quorum.Host. The node ends now, and starts again after a moment.
+// Restart implements quorum.Host. It stops the node in the background and starts it again after a short delay.
 func (h *clusterHost) Restart(node int) {
 	c := (*Cluster)(h)
 	c.toNotify[node] = true
+
 	n := c.slots[node].node
 	if n == nil || c.closed {
 		return
 	}
+
 	c.slots[node].restarting = true
 	c.running.Go(func() {
 		c.log.LogAttrs(context.Background(), slog.LevelWarn, "restarting a node that has events the cluster rolled back", slog.Int("node", node))
 		c.stopNodeAndLog(node, n)
+
 		select {
 		case <-time.After(respawn):
 		case <-c.stop:
 			return
 		}
+
 		if err := c.startAgain(node); err != nil {
 			c.log.LogAttrs(context.Background(), slog.LevelError, "node restart failed", slog.Int("node", node), slog.Any("err", err))
 		}
 	})
 }
 
-// startAgain starts a node that has ended by itself, unless it was killed or started meanwhile.
+// startAgain completes a node's automatic restart. It does nothing if the node was killed or started in the meantime,
+// or if the cluster is closed.
 func (c *Cluster) startAgain(id int) error {
 	w := c.lock()
 	defer c.unlock()
@@ -195,10 +211,11 @@ func (c *Cluster) startAgain(id int) error {
 	return c.start(w, id)
 }
 
-// run advances the simulation with the clock.
+// run drives the simulation in real time until the cluster is closed. It sleeps until the next simulated event is due.
 func (c *Cluster) run() {
 	timer := time.NewTimer(0)
 	defer timer.Stop()
+
 	for {
 		select {
 		case <-timer.C:
@@ -206,31 +223,34 @@ func (c *Cluster) run() {
 		case <-c.stop:
 			return
 		}
+
 		w := c.lock()
 		next, ok := w.Next()
 		c.notifyNodes()
-		c.mu.Unlock()
+		c.mu.Unlock() // c.unlock would wake this loop again, and make it spin
 		if ok {
 			timer.Reset(time.Until(next))
 		}
 	}
 }
 
-// lock locks the cluster and returns the simulation as of now.
+// lock locks the cluster, advances the simulation to the current time and returns it.
 func (c *Cluster) lock() *quorum.World {
 	c.mu.Lock()
 	c.world.Advance(time.Now())
 	return c.world
 }
 
-// unlock notifies the nodes about changes and unlocks the cluster.
+// unlock notifies the nodes whose state has changed, and unlocks the cluster. It also wakes the simulation loop,
+// because the caller may have scheduled an earlier event.
 func (c *Cluster) unlock() {
 	c.notifyNodes()
 	c.mu.Unlock()
 	core.Signal(c.wake)
 }
 
-// notifyNodes tells nodes that their state has changed. The caller has the lock.
+// notifyNodes updates the role of each node whose state has changed, and wakes the node. The caller must hold the
+// cluster's lock.
 func (c *Cluster) notifyNodes() {
 	if len(c.toNotify) > 0 {
 		for id := range c.toNotify {
@@ -249,21 +269,26 @@ func (c *Cluster) notifyNodes() {
 func (c *Cluster) Start(id int) error {
 	w := c.lock()
 	defer c.unlock()
+
 	if c.closed {
 		return core.ErrClosed
 	}
 	if !c.exists(id) {
 		return ErrNoNode
 	}
+
 	return c.start(w, id)
 }
 
+// start starts the server of a node, unless it is already running. The caller must hold the cluster's lock.
 func (c *Cluster) start(w *quorum.World, id int) error {
 	p := c.slots[id]
 	if p.node != nil {
 		return nil
 	}
 	p.restarting = false
+
+	// Rebuild the node's store from the committed part of its simulated log.
 	log := store.NewMemory(0)
 	status := w.Status(id)
 	for _, e := range status.Log[:status.Committed] {
@@ -274,8 +299,10 @@ func (c *Cluster) start(w *quorum.World, id int) error {
 	if err := log.Commit(); err != nil {
 		return err
 	}
+
 	n := &clusterNode{cluster: c, id: id, gate: gate.New(), done: make(chan struct{})}
 	n.Member = core.NewMember((*clusterHost)(c), id, log, status.Committed, n.gate)
+
 	cfg := p.cfg
 	cfg.node = n
 	cfg.Listen = n.gate.Listen(c.cfg.Listen)
@@ -284,13 +311,16 @@ func (c *Cluster) start(w *quorum.World, id int) error {
 	if err != nil {
 		return fmt.Errorf("node %d: %w", id, err)
 	}
+
 	n.server = s
 	p.identity = s.http.NodeIdentity()
-	s.pinAddresses(&p.cfg) // for the next start
+	s.pinAddresses(&p.cfg) // the node keeps its ports when it restarts
 	p.node = n
 	w.Start(id, p.identity.Instance)
 	n.updateRole()
-	c.running.Go(func() { // the node may be told to shut down over HTTP
+
+	// A client can ask the server to shut down. The cluster must then mark the node as down.
+	c.running.Go(func() {
 		select {
 		case <-s.Done():
 			c.stopNodeAndLog(id, n)
@@ -300,7 +330,8 @@ func (c *Cluster) start(w *quorum.World, id int) error {
 	return nil
 }
 
-// removeNode removes a node from its slot, unless it was replaced already.
+// removeNode takes n out of the cluster and marks it as stopped. If a restart has already put a newer node in the slot,
+// that node keeps running.
 func (c *Cluster) removeNode(id int, n *clusterNode) {
 	w := c.lock()
 	if c.slots[id].node == n {
@@ -311,29 +342,29 @@ func (c *Cluster) removeNode(id int, n *clusterNode) {
 	c.unlock()
 }
 
-// stopNode ends a node and waits for its goroutines. Clients only see that their connections are closed.
+// stopNode stops a node and waits for its goroutines to exit. Clients get no warning: their connections just close.
 func (c *Cluster) stopNode(id int, n *clusterNode) error {
 	c.removeNode(id, n)
-	n.gate.Open()
+	n.gate.Open() // unblock the goroutines of a paused node, so that they can exit
 	err := n.server.Close()
 	n.closeOnce.Do(func() { close(n.done) })
 	return err
 }
 
-// stopNodeAndLog is stopNode for callers that cannot return an error.
+// stopNodeAndLog stops a node and logs any error. It is for goroutines that have no caller to return the error to.
 func (c *Cluster) stopNodeAndLog(id int, n *clusterNode) {
 	if err := c.stopNode(id, n); err != nil {
 		c.log.LogAttrs(context.Background(), slog.LevelError, "node did not shut down cleanly", slog.Int("node", id), slog.Any("err", err))
 	}
 }
 
-// exists reports whether there is a node with this number. The caller has the lock.
+// exists reports whether id is the number of a node. The caller must hold the cluster's lock.
 func (c *Cluster) exists(id int) bool { return id >= 0 && id < len(c.slots) }
 
-// isRunning reports whether there is a node with this number and it runs. The caller has the lock.
+// isRunning reports whether id is the number of a running node. The caller must hold the cluster's lock.
 func (c *Cluster) isRunning(id int) bool { return c.exists(id) && c.slots[id].node != nil }
 
-// node returns a running node.
+// node returns the node with the given number, or ErrNoNode if it does not exist or is down.
 func (c *Cluster) node(id int) (*clusterNode, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -350,6 +381,7 @@ func (c *Cluster) AddClone() (int, error) { return c.add(false) }
 // read-only replicas since version 20.
 func (c *Cluster) AddReadOnlyReplica() (int, error) { return c.add(true) }
 
+// add starts a new non-voting node and returns its number.
 func (c *Cluster) add(readOnly bool) (int, error) {
 	w := c.lock()
 	p, err := c.newSlot(len(c.slots))
@@ -359,16 +391,18 @@ func (c *Cluster) add(readOnly bool) (int, error) {
 		w.Add(readOnly)
 	}
 	c.unlock()
+
 	if err == nil {
 		err = c.Start(id)
 	}
 	return id, err
 }
 
-// knownBy returns what a node knows about the members of the cluster.
+// knownBy returns the members of the cluster as the given node sees them through gossip.
 func (c *Cluster) knownBy(id int) []httpapi.KnownMember {
 	w := c.lock()
 	defer c.unlock()
+
 	view := w.View(id)
 	known := make([]httpapi.KnownMember, len(view))
 	for i := range view {
@@ -398,6 +432,7 @@ func (c *Cluster) Leader() (int, bool) {
 	return leaderOf(w)
 }
 
+// leaderOf returns the running node that considers itself the leader. If there are several, the latest elected wins.
 func leaderOf(w *quorum.World) (leader int, ok bool) {
 	var last quorum.Epoch
 	for id := range w.Nodes() {
@@ -418,9 +453,10 @@ func (c *Cluster) WaitReady(ctx context.Context) error {
 		if ready {
 			return nil
 		}
+
 		select {
 		case <-moved:
-		case <-time.After(gossipAgain): // gossip does not close changedCh
+		case <-time.After(gossipAgain): // changes in gossip are not signaled, so poll for them
 		case <-c.stop:
 			return core.ErrClosed
 		case <-ctx.Done():
@@ -429,14 +465,17 @@ func (c *Cluster) WaitReady(ctx context.Context) error {
 	}
 }
 
-// gossipAgain is the interval in which WaitReady checks the gossip of the nodes.
+// gossipAgain is how often WaitReady polls to see whether the nodes' gossip is up to date.
 const gossipAgain = 100 * time.Millisecond
 
+// ready reports whether the cluster has a working leader and every running node has caught up with it. The caller must
+// hold the cluster's lock.
 func (c *Cluster) ready(w *quorum.World) bool {
 	leader, ok := leaderOf(w)
 	if !ok || !c.slots[leader].node.server.groups.Running() {
 		return false
 	}
+
 	at := w.Status(leader)
 	for id := range w.Nodes() {
 		s := w.Status(id)
@@ -448,6 +487,8 @@ func (c *Cluster) ready(w *quorum.World) bool {
 		case s.Committed != at.Committed, s.Committed < 2, !c.slots[id].node.Published(s.Committed), !w.Settled(id):
 			return false
 		}
+
+		// The node's gossip must also be correct about every member.
 		for _, m := range w.View(id) {
 			up := w.Up(m.Node)
 			if m.Alive != up || (up && m.State != w.Status(m.Node).State) {
@@ -468,6 +509,7 @@ func (c *Cluster) Close() error {
 		c.closed = true
 		c.mu.Unlock()
 		close(c.stop)
+
 		for id := range c.Nodes() {
 			if n, err := c.node(id); err == nil {
 				c.err = errors.Join(c.err, c.stopNode(id, n))

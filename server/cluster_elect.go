@@ -10,7 +10,7 @@ import (
 	"github.com/goeventstore/eventstore/server/internal/quorum"
 )
 
-// electStep is the interval in which Elect checks its progress.
+// electStep is how often Elect checks whether the node has become the leader.
 const electStep = 10 * time.Millisecond
 
 // Elect makes a node the leader, like raising its priority and asking the leader to resign on a real cluster. The old
@@ -39,6 +39,7 @@ func (c *Cluster) elect(ctx context.Context, id int) error {
 		c.unlock()
 		<-c.electing
 	}()
+
 	ticker := time.NewTicker(electStep)
 	defer ticker.Stop()
 	for first := true; ctx.Err() == nil; first = false {
@@ -53,13 +54,16 @@ func (c *Cluster) elect(ctx context.Context, id int) error {
 	return context.Cause(ctx)
 }
 
-// promote takes one step of Elect.
+// promote moves a node one step closer to being the leader, and reports whether it now leads. The caller repeats the
+// call until then, with first set only on the first call.
 func (c *Cluster) promote(id int, first bool) (done bool, err error) {
 	w := c.lock()
 	defer c.unlock()
+
 	if err := c.electable(w, id); err != nil || c.slots[id].restarting {
 		return false, err
 	}
+
 	serves := c.slots[id].node.server.groups.Running()
 	if first && serves && w.Leads(id) {
 		return true, nil
@@ -67,7 +71,8 @@ func (c *Cluster) promote(id int, first bool) (done bool, err error) {
 	return w.Promote(id) && serves, nil
 }
 
-// electable returns why a node cannot become the leader. A node that restarts by itself counts as running.
+// electable returns nil if the node can become the leader, and otherwise an error that explains why it cannot. Nodes
+// that are restarting automatically count as running.
 func (c *Cluster) electable(w *quorum.World, id int) error {
 	switch {
 	case c.closed:
@@ -81,6 +86,7 @@ func (c *Cluster) electable(w *quorum.World, id int) error {
 	case w.Paused(id):
 		return errors.New("it is paused; resume it first")
 	}
+
 	voters, reached := 0, 0
 	for other, slot := range c.slots {
 		if w.Votes(other) {
@@ -90,13 +96,15 @@ func (c *Cluster) electable(w *quorum.World, id int) error {
 			}
 		}
 	}
+
 	if 2*reached <= voters {
 		return fmt.Errorf("it reaches %d of %d voting nodes, which is not a majority; start or resume nodes, or heal the partition", reached, voters)
 	}
 	return nil
 }
 
-// resign makes this server resign if it is the leader of a cluster. A single server would elect itself again.
+// resign makes the server step down if it is the leader of a cluster. It does nothing on a standalone server, which
+// would only elect itself again.
 func (s *Server) resign() {
 	if n := s.cluster; n != nil {
 		n.cluster.lock().Resign(n.id)
@@ -104,7 +112,7 @@ func (s *Server) resign() {
 	}
 }
 
-// setPriority sets the priority of this server in the elections of its cluster.
+// setPriority sets the server's priority in leader elections. It does nothing on a standalone server.
 func (s *Server) setPriority(priority int) {
 	if n := s.cluster; n != nil {
 		n.cluster.lock().Prefer(n.id, priority)

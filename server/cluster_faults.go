@@ -25,10 +25,12 @@ func (c *Cluster) Kill(id int) error {
 		c.mu.Unlock()
 		return ErrNoNode
 	}
+
 	p := c.slots[id]
 	n, again := p.node, p.restarting
 	p.restarting = false
 	c.mu.Unlock()
+
 	switch {
 	case n != nil:
 		return c.stopNode(id, n)
@@ -43,9 +45,11 @@ func (c *Cluster) Kill(id int) error {
 func (c *Cluster) Pause(id int) error {
 	w := c.lock()
 	defer c.unlock()
+
 	if !c.isRunning(id) {
 		return ErrNoNode
 	}
+
 	w.Pause(id)
 	c.slots[id].node.gate.Close()
 	return nil
@@ -55,9 +59,11 @@ func (c *Cluster) Pause(id int) error {
 func (c *Cluster) Resume(id int) error {
 	w := c.lock()
 	defer c.unlock()
+
 	if !c.isRunning(id) {
 		return ErrNoNode
 	}
+
 	w.Resume(id)
 	c.slots[id].node.gate.Open()
 	return nil
@@ -68,11 +74,13 @@ func (c *Cluster) Resume(id int) error {
 func (c *Cluster) Partition(ids ...int) error {
 	w := c.lock()
 	defer c.unlock()
+
 	for _, id := range ids {
 		if !c.exists(id) {
 			return ErrNoNode
 		}
 	}
+
 	w.Cut(ids...)
 	return nil
 }
@@ -96,9 +104,11 @@ func (c *Cluster) Heal() {
 func (c *Cluster) Prefer(id, priority int) error {
 	w := c.lock()
 	defer c.unlock()
+
 	if !c.exists(id) {
 		return ErrNoNode
 	}
+
 	w.Prefer(id, priority)
 	return nil
 }
@@ -133,6 +143,7 @@ type RolledBack struct {
 func (c *Cluster) RolledBack() []RolledBack {
 	w := c.lock()
 	defer c.unlock()
+
 	var gone []RolledBack
 	for _, r := range w.RolledBack() {
 		gone = append(gone, RolledBack{r.Stream, r.Number, r.ID})

@@ -15,30 +15,30 @@ import (
 	"github.com/goeventstore/eventstore/server/internal/quorum"
 )
 
-// clusterNode is a node of a cluster, from one start to the next.
+// clusterNode is a running node of a cluster. Each restart of the node creates a new clusterNode.
 type clusterNode struct {
 	*core.Member
 	id      int
 	cluster *Cluster
 	server  *Server
-	gate    *gate.Gate
+	gate    *gate.Gate // blocks the node's I/O while it is paused
 	role    atomic.Pointer[nodeRole]
 
-	done      chan struct{}
+	done      chan struct{} // closed once the cluster has stopped the node
 	closeOnce sync.Once
 }
 
-// nodeRole is the role of a node and the leader that it knows.
+// nodeRole is a snapshot of a node's state and of who it thinks the leader is. Requests read it without locking.
 type nodeRole struct {
 	state  quorum.State
-	whom   int            // the leader that it knows, negative for none
-	leader *pb.LeaderInfo // the addresses of the leader; nil if there is none, or if this node leads
+	whom   int            // the leader's node number, or negative if no leader is known
+	leader *pb.LeaderInfo // the leader's addresses; nil if no leader is known or this node is the leader
 }
 
 // leads reports whether the node is the leader.
 func (s *nodeRole) leads() bool { return s.state == quorum.Master }
 
-// updateRole reads the role from the simulation. The caller has the cluster's lock.
+// updateRole copies the node's current role from the simulation. The caller must hold the cluster's lock.
 func (n *clusterNode) updateRole() {
 	status := n.cluster.world.Status(n.id)
 	s := &nodeRole{state: status.State, whom: status.Leader}
@@ -48,20 +48,21 @@ func (n *clusterNode) updateRole() {
 	n.role.Store(s)
 }
 
-// serves reports whether the node is the leader or knows it.
+// serves reports whether the node is the leader or knows which node is.
 func (n *clusterNode) serves() bool {
 	s := n.role.Load()
 	return s.leads() || s.leader != nil
 }
 
-// leaderInfo returns the addresses of a leader for NotHandled. It refers to a copy, because the node may get a new
-// identity.
+// leaderInfo returns a leader's addresses in the form that a NotHandled reply needs. The result points into a copy of
+// the identity, because a restart overwrites the original.
 func leaderInfo(n httpapi.Identity) *pb.LeaderInfo {
 	n = n.Advertised()
 	port := func(p int) *int32 {
 		narrow := int32(p)
 		return &narrow
 	}
+
 	info := &pb.LeaderInfo{
 		ExternalTcpAddress: &n.TCP.IP, ExternalTcpPort: port(n.TCP.Port),
 		HttpAddress: &n.HTTP.IP, HttpPort: port(n.HTTP.Port),
@@ -72,7 +73,7 @@ func leaderInfo(n httpapi.Identity) *pb.LeaderInfo {
 	return info
 }
 
-// requireLeaderField has the number of the field require_leader for the commands with it.
+// requireLeaderField maps each command that has a require_leader field to the protobuf number of that field.
 var requireLeaderField = map[messages.Command]protowire.Number{
 	messages.WriteEvents:                   4,
 	messages.DeleteStream:                  3,
@@ -97,7 +98,7 @@ func isWrite(c messages.Command) bool {
 	return false
 }
 
-// isLeaderOnly reports whether only the leader serves a command, although it has no field require_leader.
+// isLeaderOnly reports whether a command always needs the leader. These commands have no require_leader field.
 func isLeaderOnly(c messages.Command) bool {
 	switch c {
 	case messages.CreatePersistentSubscription, messages.UpdatePersistentSubscription, messages.DeletePersistentSubscription,
@@ -107,7 +108,8 @@ func isLeaderOnly(c messages.Command) bool {
 	return false
 }
 
-// refusal returns the reply to a request that this node does not serve, and nil if it serves or forwards it.
+// refusal checks whether the node can accept a TCP request in its current role. It returns nil if the node will serve
+// or forward the request, and otherwise the NotHandled reply to send.
 func (n *clusterNode) refusal(f *messages.Frame) *pb.NotHandled {
 	s := n.role.Load()
 	if s.leads() {
@@ -116,8 +118,10 @@ func (n *clusterNode) refusal(f *messages.Frame) *pb.NotHandled {
 		}
 		return nil
 	}
+
 	field := requireLeaderField[f.Command]
 	requires := isLeaderOnly(f.Command) || (field != 0 && requiresLeader(f.Body, field))
+
 	switch {
 	case field != 0 && !isWrite(f.Command) && n.cluster.cfg.Dialect.rules().ReadsAsLeader(s.state):
 	case s.leader == nil && (requires || isWrite(f.Command)):
@@ -130,26 +134,29 @@ func (n *clusterNode) refusal(f *messages.Frame) *pb.NotHandled {
 	return nil
 }
 
-// hint returns the leader to name in a refusal. If RewriteHints names none, only its HTTP address is sent, like from
-// versions from 20.6 on whose leader has TCP switched off.
+// hint returns the leader's addresses for a reply that redirects the client.
 func (n *clusterNode) hint(s *nodeRole) *pb.LeaderInfo {
 	named, ok := n.namedLeader(s)
 	if !ok {
+		// A test asked for a redirect without a TCP address. Real servers from 20.6 on send only the HTTP address if
+		// the leader has TCP disabled, so we do the same.
 		return &pb.LeaderInfo{HttpAddress: s.leader.HttpAddress, HttpPort: s.leader.HttpPort}
 	}
 	return leaderInfo(named)
 }
 
-// namedLeader returns the leader of a role, or the node that RewriteHints names in its place. It returns false if that
-// is none.
+// namedLeader returns the node that clients should be redirected to, or false if there is no such node. This is the
+// leader, unless a test has chosen another node with RewriteHints.
 func (n *clusterNode) namedLeader(s *nodeRole) (httpapi.Identity, bool) {
 	c, named := n.cluster, s.whom
 	c.mu.Lock()
 	rewrite := c.rewriteHint
 	c.mu.Unlock()
+
 	if rewrite != nil {
 		named = rewrite(n.id, s.whom)
 	}
+
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if !c.exists(named) {
@@ -159,12 +166,12 @@ func (n *clusterNode) namedLeader(s *nodeRole) (httpapi.Identity, bool) {
 }
 
 func notHandled(reason pb.NotHandled_NotHandledReason, leader *pb.LeaderInfo) *pb.NotHandled {
-	info, _ := messages.Of(0, leader).AppendTo(nil) // encoding into memory does not fail
+	info, _ := messages.Of(0, leader).AppendTo(nil) // encoding into memory cannot fail
 	return &pb.NotHandled{Reason: &reason, AdditionalInfo: info}
 }
 
-// requiresLeader reports whether the field require_leader is set. An invalid request has other errors, which are
-// reported later.
+// requiresLeader reports whether an encoded request has its require_leader field set. It returns false for a malformed
+// request, which is rejected later, when it is decoded.
 func requiresLeader(b []byte, field protowire.Number) (requires bool) {
 	f := wire.Fields{Rest: b}
 	for f.Next() {

@@ -12,9 +12,10 @@ import (
 func (c *Cluster) URL() string {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	var seeds []string
 	for _, p := range c.slots {
-		if p.identity.HTTP.Port != 0 { // else it was never started
+		if p.identity.HTTP.Port != 0 { // a node that never started has no address yet
 			seeds = append(seeds, p.identity.HTTP.String())
 		}
 	}
@@ -43,7 +44,7 @@ func (c *Cluster) NodeURL(id int) string {
 	return "tcp://" + c.identity(id).TCP.String()
 }
 
-// identity returns the addresses of a node. It panics if there is no such node.
+// identity returns a node's addresses, and panics if the node does not exist. The caller must hold the cluster's lock.
 func (c *Cluster) identity(id int) *httpapi.Identity {
 	if !c.exists(id) {
 		panic(fmt.Sprintf("server: %v: %d, in a cluster with nodes 0 to %d", ErrNoNode, id, len(c.slots)-1))

@@ -18,19 +18,21 @@ import (
 //
 // # TCP from Dialect20 on
 //
-// For users outside $admins, a real server may process the writes, deletes and transaction requests of one connection out of order. A
-// transaction's writes and its commit can be reordered even for administrators. On a real server this happens by chance. This one
-// always swaps two writes that are in flight together, so that tests are deterministic, and holds a write for up to 1 ms to wait for
-// the next one. So only the first of many pipelined writes with exact expected versions succeeds. Config.NoAuth disables the swap.
+// For users outside $admins, a real server may process the writes, deletes and transaction requests of one connection
+// out of order. A transaction's writes and its commit can be reordered even for administrators. On a real server this
+// happens by chance. This one always swaps two writes that are in flight together, so that tests are deterministic, and
+// holds a write for up to 1 ms to wait for the next one. So only the first of many pipelined writes with exact expected
+// versions succeeds. Config.NoAuth disables the swap.
 //
 // These changes can also affect a client that was written for an older server:
 //
 //   - A group's message timeout of 0 causes redelivery within a second, instead of disabling the timeout.
 //   - A group's read batch must be smaller than its buffer.
-//   - When a consumer disconnects or unsubscribes, each of its outstanding messages uses up one retry. Only a lost connection can
-//     park them.
+//   - When a consumer disconnects or unsubscribes, each of its outstanding messages uses up one retry. Only a lost
+//     connection can park them.
 //   - Links bypass ACLs, and every write within a transaction requires write permission.
-//   - Permissions are checked first, so an unauthorized user gets AccessDenied even from a node that is not ready or not the leader.
+//   - Permissions are checked first, so an unauthorized user gets AccessDenied even from a node that is not ready or
+//     not the leader.
 //   - A user name or password of more than 127 bytes closes the connection.
 //
 // # Secondary indexes
@@ -38,18 +40,19 @@ import (
 // As on a real server, an index of Dialect260 and Dialect261 does not behave quite like a filter:
 //
 //   - A stream name without a hyphen is a category of its own.
-//   - An index omits events whose stream or type starts with $, which includes links. It keeps the events of deleted and truncated
-//     streams until they are scavenged. Reading it requires permission to read $all.
-//   - A read uses only the prepare position of its start, which can be any number, and includes the start in both directions.
-//     Reading forward from the end is rejected. A follower answers even if the client requires the leader.
-//   - A subscription receives no checkpoints. Its caught-up notification carries the position of its last event, or its start
-//     position if there was none. A subscription from the end starts at the last event in any index, which can be before the
-//     end of the log.
-//   - Stored events are sorted by prepare position within pages of up to 2,000. This differs from log order only for TCP
-//     transactions: a subscription that is catching up misses the events that other clients wrote during a transaction.
+//   - An index omits events whose stream or type starts with $, which includes links. It keeps the events of deleted
+//     and truncated streams until they are scavenged. Reading it requires permission to read $all.
+//   - A read uses only the prepare position of its start, which can be any number, and includes the start in both
+//     directions. Reading forward from the end is rejected. A follower answers even if the client requires the leader.
+//   - A subscription receives no checkpoints. Its caught-up notification carries the position of its last event, or its
+//     start position if there was none. A subscription from the end starts at the last event in any index, which can be
+//     before the end of the log.
+//   - Stored events are sorted by prepare position within pages of up to 2,000. This differs from log order only for
+//     TCP transactions: a subscription that is catching up misses the events that other clients wrote during a
+//     transaction.
 //   - A persistent subscription with an index as its filter can be created, but delivers nothing.
-//   - In Dialect260, forward reads and subscriptions skip events after a restart or after 50,000 events. For example, after 2,001
-//     events, a restart and one more event, the 2,001st is missing.
+//   - In Dialect260, forward reads and subscriptions skip events after a restart or after 50,000 events. For example,
+//     after 2,001 events, a restart and one more event, the 2,001st is missing.
 type Dialect struct {
 	// Numbers32 limits event numbers in requests to 32 bits and rejects larger ones as bad requests. Every client sees
 	// 2147483647 as the version of a deleted stream.
@@ -76,7 +79,7 @@ type Dialect struct {
 	NoAppendRecords bool
 
 	generation        core.Generation
-	countsWholeEvents bool // see ParseDialect
+	countsWholeEvents bool // metadata and event types count toward the size of an append, as in 24.10.4
 }
 
 // Dialect393 emulates 3.9.3 and earlier.
@@ -143,8 +146,8 @@ func Dialect261() Dialect {
 	return d
 }
 
-// presets has the dialects by name, the oldest version first. Each stands for the versions from its first one up to the
-// first one of the next dialect.
+// presets lists the named dialects, oldest first. A dialect covers the server versions from its first version up to,
+// but not including, the first version of the next entry.
 var presets = []struct {
 	name  string
 	first []int
@@ -154,11 +157,11 @@ var presets = []struct {
 	{"3.9.4", []int{3, 9, 4}, Dialect394},
 	{"4.1", []int{4, 0, 0}, Dialect41},
 	{"5.0", []int{5, 0, 0}, Dialect50},
-	{"20.10", []int{20, 0, 0}, Dialect20}, // 21.2 and 21.6 still delete streams as 20.10 does
+	{"20.10", []int{20, 0, 0}, Dialect20}, // also covers 21.2 and 21.6, which delete streams as 20.10 does
 	{"21.10", []int{21, 10, 0}, Dialect2110},
 	{"22.6", []int{22, 0, 0}, Dialect226},
-	{"23.10", []int{23, 0, 0}, Dialect2310}, // 23.6 refuses anonymous clients already
-	{"26.0", []int{25, 0, 0}, Dialect260},   // 25.0 is the first KurrentDB
+	{"23.10", []int{23, 0, 0}, Dialect2310}, // also covers 23.6, which already rejects anonymous clients
+	{"26.0", []int{25, 0, 0}, Dialect260},   // starts at 25.0, the first release of KurrentDB
 	{"26.1", []int{26, 1, 0}, Dialect261},
 }
 
@@ -190,28 +193,30 @@ func ParseDialect(name string) (Dialect, error) {
 			}
 		}
 	}
+
 	return Dialect{}, fmt.Errorf("unknown dialect %q: use one of %s, or a server version such as 22.10.5",
 		name, strings.Join(DialectNames(), ", "))
 }
 
-// versionPattern matches two to four numbers, and the suffix that a build or an image may have. The first number is 1
-// to 5, or a year from 20 on: there are no releases in between.
+// versionPattern matches a server version: two to four numbers, and an optional build or image suffix. The major
+// version must be 1 to 5 or a year from 20 on, because there were no releases in between.
 var versionPattern = regexp.MustCompile(`^v?([1-5]|[2-9]\d)\.(\d\d?)(?:\.(\d{1,4})(?:\.\d+)?)?(?:[-+][\w.+-]+)?$`)
 
-// parseVersion returns the first three numbers of a version.
+// parseVersion returns the major, minor and patch numbers of a version string.
 func parseVersion(text string) (version []int, ok bool) {
 	match := versionPattern.FindStringSubmatch(text)
 	if match == nil {
 		return nil, false
 	}
+
 	for _, digits := range match[1:] {
-		n, _ := strconv.Atoi(digits) // a missing number is 0
+		n, _ := strconv.Atoi(digits) // a missing patch number becomes 0
 		version = append(version, n)
 	}
 	return version, true
 }
 
-// rules returns the dialect in the form that the internal packages use.
+// rules converts the dialect to the type that the internal packages use.
 func (d *Dialect) rules() *core.Rules {
 	return &core.Rules{
 		Numbers32: d.Numbers32, NoIdentify: d.NoIdentify, OmitZeros: d.OmitZeros, LeaderNames: d.LeaderNames, Filtered: d.Filtered,

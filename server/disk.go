@@ -16,36 +16,41 @@ import (
 // ErrLogRemoved reports that the database file was removed, replaced or truncated while the server had it open.
 var ErrLogRemoved = store.ErrRemoved
 
-// reportNew says that a new log was made. A wrong directory or a disk that is not mounted looks like an empty server.
+// reportNew logs a warning if the database file has just been created. Otherwise, a wrong directory or an unmounted
+// disk would look like a server without events.
 func reportNew(to *slog.Logger, log store.Store) {
 	if d, ok := log.(*store.Disk); ok && d.IsNew() {
 		to.LogAttrs(context.Background(), slog.LevelWarn, "no database found, created a new one", slog.String("path", d.Path()))
 	}
 }
 
-// diskCheck is how often a server checks that the file of its log still exists. Each commit checks it too.
+// diskCheck is how often the server checks that its database file still exists. Every commit also checks the file.
 const diskCheck = time.Second
 
-// watchDisk ends the server when the file of the log is removed, replaced or shortened.
+// watchDisk shuts the server down if its database file is removed, replaced or truncated.
 func (s *Server) watchDisk() {
 	ticker := time.NewTicker(diskCheck)
 	defer ticker.Stop()
+
 	for {
 		select {
 		case <-ticker.C:
 		case <-s.stop:
 			return
 		}
+
 		if s.disk.Missing() != nil {
-			go func() { _ = s.Close() }() // it logs the error, and returns it to other callers
+			// Close waits for this goroutine, so it must run in another. Close logs the error and also returns it to
+			// its other callers.
+			go func() { _ = s.Close() }()
 			return
 		}
 	}
 }
 
-// saveRemoved returns nil if the file of the log exists. If the file was removed or replaced, only this process still
-// has its events. Then saveRemoved stores a copy next to it, and returns an error that says so. It stores
-// no copy of a file that was shortened, because the missing events are not in this process either.
+// saveRemoved rescues the events if the database file was removed or replaced, because only this process can still read
+// them. It saves a copy in the database directory and returns an error that explains what happened. If the file is
+// still in place and complete, it returns nil.
 func (s *Server) saveRemoved() error {
 	if s.disk == nil {
 		return nil
@@ -54,10 +59,14 @@ func (s *Server) saveRemoved() error {
 	if err == nil {
 		return nil
 	}
-	if errors.Is(err, store.ErrDamaged) { // it was shortened, and the error says what to do
+
+	// A truncated file is not copied, because this process cannot read the missing events either. The error already
+	// says what to do.
+	if errors.Is(err, store.ErrDamaged) {
 		s.log.LogAttrs(context.Background(), slog.LevelError, "shutting down because the database file was truncated", slog.Any("err", err))
 		return err
 	}
+
 	if path, failed := s.saveCopy(); failed != nil {
 		err = fmt.Errorf("%w; its events are lost unless you have a backup: %w", err, failed)
 	} else {
@@ -67,12 +76,13 @@ func (s *Server) saveRemoved() error {
 	return err
 }
 
-// saveCopy stores a copy of the log in its directory.
+// saveCopy writes a copy of the open database to a new file in the database directory, and returns its path.
 func (s *Server) saveCopy() (path string, err error) {
 	f, err := os.CreateTemp(filepath.Dir(s.disk.Path()), store.DiskFile+".incomplete-*")
 	if err != nil {
 		return "", err
 	}
+
 	err = s.disk.Backup(func(int64) io.Writer { return f })
 	if err == nil {
 		err = f.Sync()
@@ -80,6 +90,8 @@ func (s *Server) saveCopy() (path string, err error) {
 	if err = errors.Join(err, f.Close()); err != nil {
 		return "", errors.Join(err, os.Remove(f.Name()))
 	}
+
+	// The file gets its final name only once it is complete.
 	path = filepath.Join(filepath.Dir(s.disk.Path()), store.SavedPrefix) + time.Now().UTC().Format("20060102-150405")
 	return path, os.Rename(f.Name(), path)
 }

@@ -6,7 +6,7 @@ import (
 	"github.com/goeventstore/eventstore/server/internal/quorum"
 )
 
-// grpcHost is the server as its gRPC side sees it. It implements grpcapi.Host.
+// grpcHost gives the gRPC API access to the server without adding public methods to Server. It implements grpcapi.Host.
 type grpcHost Server
 
 // Role implements grpcapi.Host.
@@ -14,10 +14,12 @@ func (h *grpcHost) Role() (quorum.State, *grpcapi.Address) {
 	if h.cluster == nil {
 		return quorum.Master, nil
 	}
+
 	role := h.cluster.role.Load()
 	if role.leader == nil {
 		return role.state, nil
 	}
+
 	leader, ok := h.cluster.namedLeader(role)
 	if !ok {
 		return role.state, nil

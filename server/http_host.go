@@ -9,7 +9,7 @@ import (
 	"github.com/goeventstore/eventstore/server/internal/quorum"
 )
 
-// httpHost is the server as its HTTP side sees it. It implements httpapi.Host.
+// httpHost gives the HTTP API access to the server without adding public methods to Server. It implements httpapi.Host.
 type httpHost Server
 
 // State implements httpapi.Host.
@@ -60,10 +60,12 @@ func (h *httpHost) RewriteGossip(document []byte) []byte {
 	if h.cluster == nil {
 		return document
 	}
+
 	c := h.cluster.cluster
 	c.mu.Lock()
 	rewrite := c.rewrite
 	c.mu.Unlock()
+
 	if rewrite == nil {
 		return document
 	}

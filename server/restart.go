@@ -14,8 +14,10 @@ func (s *Server) Restart() (*Server, error) {
 	if err := s.Close(); err != nil {
 		return nil, err
 	}
+
 	cfg := *s.cfg
 	s.pinAddresses(&cfg)
+
 	log := s.core.Store
 	if cfg.DB != "" {
 		var err error
@@ -24,6 +26,7 @@ func (s *Server) Restart() (*Server, error) {
 		}
 		reportNew(cfg.Logger, log)
 	}
+
 	next, err := start(&cfg, log, s.core.Now)
 	if err != nil {
 		return nil, errors.Join(err, log.Close())
@@ -31,7 +34,8 @@ func (s *Server) Restart() (*Server, error) {
 	return next, nil
 }
 
-// pinAddresses replaces the addresses of a configuration, which may ask for any free port, by those of the server.
+// pinAddresses stores the server's actual listen addresses in cfg, so that a restart uses the same ports. Otherwise,
+// port 0 would pick a different free port.
 func (s *Server) pinAddresses(cfg *Config) {
 	cfg.TCP = s.listener.Addr().String()
 	if s.http != nil {

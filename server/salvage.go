@@ -30,6 +30,7 @@ func Salvage(ctx context.Context, from, to string) (*Salvaged, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	s := &Salvaged{Events: done.Events, Damage: done.Damage}
 	for _, gap := range done.Lost {
 		s.Lost = append(s.Lost, MissingRange(gap))

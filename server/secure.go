@@ -9,7 +9,7 @@ import (
 	"github.com/goeventstore/eventstore/internal/base/secure"
 )
 
-// listenTCP opens the address for TCP clients and returns the scheme of its URL.
+// listenTCP opens the main listener for TCP clients. It also returns the URL scheme, "tcp://" or "tls://".
 func listenTCP(cfg *Config) (l net.Listener, scheme string, err error) {
 	scheme = "tcp://"
 	if cfg.Dialect.TLS {
@@ -21,6 +21,7 @@ func listenTCP(cfg *Config) (l net.Listener, scheme string, err error) {
 			return nil, "", errors.New("Config.Secure must be empty: Config.Dialect already uses TLS on Config.TCP")
 		}
 	}
+
 	l, err = cfg.Listen("tcp", cfg.TCP)
 	if err != nil {
 		return nil, "", fmt.Errorf("listen on %s: %w", cfg.TCP, err)
@@ -31,7 +32,7 @@ func listenTCP(cfg *Config) (l net.Listener, scheme string, err error) {
 	return l, scheme, nil
 }
 
-// listenSecure opens the address for clients with TLS. It returns nil without Config.Secure.
+// listenSecure opens the second TCP listener, which uses TLS. It returns nil if Config.Secure is not set.
 func listenSecure(cfg *Config) (net.Listener, error) {
 	if cfg.Secure == "" {
 		return nil, nil
@@ -39,6 +40,7 @@ func listenSecure(cfg *Config) (net.Listener, error) {
 	if cfg.TLS == nil {
 		return nil, errors.New("Config.Secure requires Config.TLS")
 	}
+
 	l, err := cfg.Listen("tcp", cfg.Secure)
 	if err != nil {
 		return nil, fmt.Errorf("listen on %s: %w", cfg.Secure, err)
@@ -46,27 +48,32 @@ func listenSecure(cfg *Config) (net.Listener, error) {
 	return secure.Listen(l, cfg.TLS), nil
 }
 
-// listenHTTP opens the address of the HTTP side and returns its URL.
+// listenHTTP opens the listener for HTTP and gRPC, and also returns its base URL.
 func listenHTTP(cfg *Config) (l net.Listener, url string, err error) {
 	l, err = cfg.Listen("tcp", cfg.HTTP)
 	if err != nil {
 		return nil, "", fmt.Errorf("listen on %s: %w", cfg.HTTP, err)
 	}
+
 	address := dialable(l.Addr().String())
 	if cfg.TLS != nil {
 		l = &webListener{Listener: l, tls: withBothProtocols(cfg.TLS), plainToo: !cfg.Dialect.TLS}
 	}
+
 	if cfg.Dialect.TLS {
 		return l, "https://" + address, nil
 	}
 	return l, "http://" + address, nil
 }
 
-// withBothProtocols returns a configuration that prefers HTTP/2, as a real server does. Proxies such as Traefik and
-// Caddy offer both protocols, and forward gRPC calls over the one that the server chooses.
+// withBothProtocols returns a TLS configuration that supports HTTP/2 and HTTP/1.1, and prefers HTTP/2 as a real server
+// does. The order matters because proxies such as Traefik and Caddy offer both, and forward gRPC calls over whichever
+// protocol the server picks.
 func withBothProtocols(cfg *tls.Config) *tls.Config {
 	cfg = secure.AtLeast12(cfg)
 	cfg.NextProtos = append([]string{"h2", "http/1.1"}, cfg.NextProtos...)
+
+	// A configuration that is chosen per client replaces cfg, so it needs the protocols too.
 	if choose := cfg.GetConfigForClient; choose != nil {
 		cfg.GetConfigForClient = func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
 			chosen, err := choose(hello)
@@ -79,12 +86,12 @@ func withBothProtocols(cfg *tls.Config) *tls.Config {
 	return cfg
 }
 
-// webListener accepts connections with TLS for HTTP and gRPC. The http package does not see that they have TLS, and tells
-// HTTP/2 from HTTP/1.1 by the first bytes.
+// webListener accepts HTTP and gRPC connections and handles their TLS itself. To net/http they look like plaintext
+// connections, so it detects HTTP/2 from their first bytes.
 type webListener struct {
 	net.Listener
 	tls      *tls.Config
-	plainToo bool // connections without TLS are accepted too
+	plainToo bool // also accept connections without TLS
 }
 
 // Accept implements net.Listener.
@@ -96,11 +103,12 @@ func (l *webListener) Accept() (net.Conn, error) {
 	return &webConn{Conn: c, listener: l}, nil
 }
 
-// webConn is a connection of a webListener. The server reads before it writes, and the first Read decides about TLS.
+// webConn is an HTTP or gRPC connection that may or may not use TLS. The first Read finds out from the client's first
+// byte. This works because an HTTP server always reads before it writes.
 type webConn struct {
 	net.Conn
 	listener *webListener
-	inner    net.Conn // nil before the first byte
+	inner    net.Conn // the TLS or plaintext connection; nil until the first byte arrives
 }
 
 // Read implements net.Conn.
@@ -114,18 +122,19 @@ func (c *webConn) Read(b []byte) (int, error) {
 			c.inner = secure.Server(c.inner, c.listener.tls)
 		}
 	}
+
 	return c.inner.Read(b)
 }
 
 // Write implements net.Conn.
 func (c *webConn) Write(b []byte) (int, error) {
 	if c.inner == nil {
-		return 0, net.ErrClosed // the client has sent nothing
+		return 0, net.ErrClosed // the client has sent nothing, so we do not know whether to use TLS
 	}
 	return c.inner.Write(b)
 }
 
-// CloseWrite lets the http package end a reply while the client still sends.
+// CloseWrite closes only the sending side, so that net/http can finish a reply while the client is still sending.
 func (c *webConn) CloseWrite() error {
 	if half, ok := c.Conn.(interface{ CloseWrite() error }); ok {
 		return half.CloseWrite()

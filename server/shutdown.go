@@ -6,15 +6,17 @@ import (
 	"time"
 )
 
-// How long a server, and a node of a cluster, still replies with NotReady after it was told to shut down.
+// After a client requests a shutdown, the server keeps replying NotReady for this long before it closes. A cluster node
+// takes longer than a standalone server.
 const (
 	shutdownTime     = 80 * time.Millisecond
 	nodeShutdownTime = 550 * time.Millisecond
 )
 
-// shutDown begins to end the server, like a real one that is told to shut down over HTTP. From now on it refuses
-// requests. The caller sends its reply and then calls rest, which ends all subscriptions and closes the server a
-// moment later. rest does not wait.
+// shutDown handles a client's shutdown request as a real server does. The server rejects requests from now on.
+//
+// The caller must send its reply and then call the returned function. That function drops all subscriptions and
+// schedules the server to close a moment later, without waiting for it.
 func (s *Server) shutDown() (rest func()) {
 	if !s.core.StopServing() {
 		return func() {}
@@ -22,10 +24,12 @@ func (s *Server) shutDown() (rest func()) {
 	return s.dropClientsAndClose
 }
 
+// dropClientsAndClose ends all subscriptions and gRPC calls, and closes the server in the background after a delay.
 func (s *Server) dropClientsAndClose() {
 	s.tcp.DropSubscriptions()
 	s.groups.EndAll()
 	s.grpc.EndCalls()
+
 	after := shutdownTime
 	if s.cluster != nil {
 		after = nodeShutdownTime
@@ -33,7 +37,7 @@ func (s *Server) dropClientsAndClose() {
 	go func() {
 		select {
 		case <-time.After(after):
-		case <-s.stop: // Close was called
+		case <-s.stop: // the server is already closing
 		}
 		if err := s.Close(); err != nil {
 			s.log.LogAttrs(context.Background(), slog.LevelError, "server did not shut down cleanly", slog.Any("err", err))

@@ -7,16 +7,16 @@ import (
 	"time"
 )
 
-// Limits of the memory that clients make the server hold while it waits for them.
+// These limits keep slow clients from tying up the server's memory with large requests and replies.
 const (
-	Limit        = 256 << 20              // all large bodies and replies together
-	Block        = 64 << 10               // what a client has to send or read within IdleAfter; smaller bodies and replies do not count
-	IdleAfter    = time.Second            // a slower client loses its connection if others need the memory
-	roomDeadline = 10 * time.Second       // how long a request with a large body waits for memory
-	roomInterval = 100 * time.Millisecond // how often it looks
+	Limit        = 256 << 20              // total bytes for all large requests and replies
+	Block        = 64 << 10               // bytes to transfer within IdleAfter; smaller messages do not count
+	IdleAfter    = time.Second            // a client that stalls this long is aborted if others need its memory
+	roomDeadline = 10 * time.Second       // how long a large transfer waits for free memory
+	roomInterval = 100 * time.Millisecond // how often a waiting transfer checks for free memory
 )
 
-// Memory counts the bodies that the server receives and the replies that it sends.
+// Memory is a budget for the request bodies and replies that the server holds in memory.
 type Memory struct {
 	mu        sync.Mutex
 	limit     int64
@@ -27,20 +27,21 @@ type Memory struct {
 // New returns a Memory with the given capacity in bytes.
 func New(limit int64) *Memory { return &Memory{limit: limit} }
 
-// Transfer is a body or a reply.
+// Transfer is the memory reservation for one request body or reply.
 type Transfer struct {
 	memory   *Memory
 	size     int64
-	progress time.Time
-	cut      func() // ends the transfer; nil if it does not wait for the client
+	progress time.Time // when the transfer began, or the client last sent or read a block
+	cut      func()    // aborts the transfer; nil if the server is not waiting for the client
 }
 
-// Begin reserves memory for a transfer if enough is available. To free some, it aborts transfers whose clients are
-// idle, longest idle first. A transfer may have any size if it is the only one. cut is not called after the transfer
-// has ended.
+// Begin reserves size bytes for a transfer, and returns false if there is not enough memory. To free memory, it aborts
+// transfers whose clients are idle, longest idle first. A transfer may exceed the limit if it is the only one. The cut
+// function aborts the new transfer, and is never called after End.
 func (m *Memory) Begin(size int64, cut func()) (*Transfer, bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
 	now := time.Now()
 	for m.held > 0 && m.held+size > m.limit {
 		var idlest *Transfer
@@ -52,16 +53,18 @@ func (m *Memory) Begin(size int64, cut func()) (*Transfer, bool) {
 		if idlest == nil {
 			return nil, false
 		}
+
 		idlest.cut()
 		m.remove(idlest)
 	}
+
 	t := &Transfer{memory: m, size: size, progress: now, cut: cut}
 	m.held += size
 	m.transfers = append(m.transfers, t)
 	return t, true
 }
 
-// remove is called with the lock.
+// remove frees the memory that t reserved, unless it was already freed. The caller must hold m.mu.
 func (m *Memory) remove(t *Transfer) {
 	if i := slices.Index(m.transfers, t); i >= 0 {
 		m.transfers = slices.Delete(m.transfers, i, i+1)
@@ -69,21 +72,21 @@ func (m *Memory) remove(t *Transfer) {
 	}
 }
 
-// Advance says that the client has sent or read a block.
+// Advance records that the client has sent or read another block, which resets its idle time.
 func (t *Transfer) Advance() {
 	t.memory.mu.Lock()
 	defer t.memory.mu.Unlock()
 	t.progress = time.Now()
 }
 
-// Received says that the body is complete. Its memory still counts.
+// Received marks a request body as complete, so that it can no longer be aborted. Its memory stays reserved until End.
 func (t *Transfer) Received() {
 	t.memory.mu.Lock()
 	defer t.memory.mu.Unlock()
 	t.cut = nil
 }
 
-// End releases the memory. t may be nil.
+// End releases the reserved memory. It does nothing if t is nil.
 func (t *Transfer) End() {
 	if t != nil {
 		t.memory.mu.Lock()
@@ -92,10 +95,12 @@ func (t *Transfer) End() {
 	}
 }
 
-// BeginWithin is like Begin, but waits for memory until the request's client disconnects.
+// BeginWithin reserves memory for a transfer, and waits if there is not enough. It returns false after 10 seconds, or
+// when the given channel is closed because the client has disconnected.
 func (m *Memory) BeginWithin(gone <-chan struct{}, size int64, cut func()) (*Transfer, bool) {
 	tick := time.NewTicker(roomInterval)
 	defer tick.Stop()
+
 	for begun := time.Now(); time.Since(begun) < roomDeadline; {
 		if t, ok := m.Begin(size, cut); ok {
 			return t, true

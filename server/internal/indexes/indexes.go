@@ -14,7 +14,7 @@ import (
 	"github.com/goeventstore/eventstore/server/internal/store"
 )
 
-// Prefix begins the name of each index, also of one that does not exist.
+// Prefix marks a name as an index name, whether or not that index exists.
 const Prefix = "$idx-"
 
 const (
@@ -23,24 +23,25 @@ const (
 	typePrefix     = Prefix + "et-"
 )
 
-// Exists reports whether there is an index with this name. That of a category or a type exists without events too.
+// Exists reports whether name is a valid index. Every category and event type has an index, even if it has no events.
 func Exists(name string) bool {
 	return name == allName || strings.HasPrefix(name, categoryPrefix) || strings.HasPrefix(name, typePrefix)
 }
 
-// Set is the indexes of one log. Any goroutine may call its methods.
+// Set holds all secondary indexes of one log. Its methods are safe for concurrent use.
 type Set struct {
-	// SkipsLike260 turns on the bug of KurrentDB 25.1.0 to 26.0.3: a forward lookup takes up to its limit from the file, and
-	// then up to its limit from memory, even if the file has more. Set it before the first call.
+	// SkipsLike260 emulates a bug of KurrentDB 25.1.0 to 26.0.3 that makes forward reads skip events. Those versions
+	// read up to one page from their index file and then up to one page from memory, even if the file has more entries.
+	// Set it before calling any method.
 	SkipsLike260 bool
 
-	log       store.Store // may lend its records
-	startedAt int64       // the last commit when the server started
+	log       store.Store // its records may be valid only during the callback that receives them
+	startedAt int64       // the log's last commit position when the server started
 	holds     store.Holds
 
 	mu          sync.Mutex
-	next        store.Position // the records before it are examined
-	scavengedTo int64          // of the log, when the lists were begun
+	next        store.Position // the log position where indexing continues
+	scavengedTo int64          // how far the log was scavenged when the indexes were last reset
 	all         list
 	categories  map[string]*list
 	types       map[string]*list
@@ -54,11 +55,10 @@ func New(log store.Store) *Set {
 	return &Set{log: log, startedAt: log.Tip().Commit, scavengedTo: math.MinInt64}
 }
 
-// Hold keeps the events that are committed from now on out of the indexes, until release is called. Further calls of
-// release do nothing.
+// Hold keeps newly committed events out of the indexes until release is called. Calling release again has no effect.
 func (s *Set) Hold() (release func()) { return s.holds.Add(s.log) }
 
-// Last returns the commit position of the last event in any index, -1 if there is none.
+// Last returns the commit position of the last event in any index, or -1 if the indexes are empty.
 func (s *Set) Last(ctx context.Context) (commit int64, err error) {
 	commit = -1
 	err = s.look(ctx, allName, func(l *list) {
@@ -69,9 +69,11 @@ func (s *Set) Last(ctx context.Context) (commit int64, err error) {
 	return commit, err
 }
 
-// Page returns up to limit positions of an index, from a prepare position on in either direction. The start is
-// included. Like a real server, it takes the first ones in the order of the log, and sorts them by prepare position.
-// The two orders differ only for events of transactions. With SkipsLike260, a forward page can be up to twice as long.
+// Page returns up to limit positions from the named index, going forward or backward from the given prepare position,
+// inclusive. With SkipsLike260, a forward page can be up to twice as long.
+//
+// Like a real server, Page selects the entries in log order and then sorts them by prepare position. The two orders
+// differ only for events that were written in transactions.
 func (s *Set) Page(ctx context.Context, name string, prepare int64, backward bool, limit int) (page []store.Position, err error) {
 	err = s.look(ctx, name, func(l *list) {
 		if backward {
@@ -83,30 +85,35 @@ func (s *Set) Page(ctx context.Context, name string, prepare int64, backward boo
 	return page, err
 }
 
-// fileBatch is how many entries a real server collects in memory before it moves them to the file of its indexes. It also
-// moves them when it stops.
+// fileBatch is how many index entries a real server buffers in memory before it flushes them to its index file. It also
+// flushes them when it stops.
 const fileBatch = 50_000
 
-// skip returns what the server makes of a complete forward page of l. The caller has the lock.
+// skip applies the paging bug of KurrentDB 26.0 to a correct forward page, if that bug is enabled. The caller must hold
+// s.mu.
 func (s *Set) skip(l *list, page []store.Position, limit int) []store.Position {
 	if !s.SkipsLike260 || len(page) < limit {
 		return page
 	}
+
+	// Work out which entries a real server would not have flushed to its index file yet.
 	added := s.all.from(func(p store.Position) bool { return p.Commit > s.startedAt })
 	inMemory := added[len(added)/fileBatch*fileBatch:]
 	if len(inMemory) == 0 || page[limit-1].Prepare >= inMemory[0].Prepare {
 		return page
 	}
+
+	// The whole page came from the file. A real server now adds a page from memory, and skips the rest of the file.
 	return append(page, l.forward(inMemory[0].Prepare, limit)...)
 }
 
-// After returns up to limit positions of an index that follow a position, in the order of the log.
+// After returns up to limit positions from the named index that come after p, in log order.
 func (s *Set) After(ctx context.Context, name string, p store.Position, limit int) (page []store.Position, err error) {
 	err = s.look(ctx, name, func(l *list) { page = l.after(p, limit) })
 	return page, err
 }
 
-// look brings the indexes up to date, and calls f with one of them while it has the lock.
+// look brings the indexes up to date with the log, and then calls f with the named index while holding the lock.
 func (s *Set) look(ctx context.Context, name string, f func(*list)) error {
 	at := s.log.Tip().Commit
 	for {
@@ -116,6 +123,7 @@ func (s *Set) look(ctx context.Context, name string, f func(*list)) error {
 			f(s.find(name))
 		}
 		s.mu.Unlock()
+
 		if done || err != nil {
 			return err
 		}
@@ -125,31 +133,36 @@ func (s *Set) look(ctx context.Context, name string, f func(*list)) error {
 	}
 }
 
-// maxStep bounds the records that extend examines, and so the time for which it has the lock.
+// maxStep is the most log records that are indexed in one batch. It limits how long the lock is held.
 const maxStep = 4096
 
-// extend adds the next events to the indexes, and reports whether they have all events up to a commit that are not held
-// back. After a scavenge it begins anew, so that reads do not look for removed events again and again.
+// extend indexes the next batch of log records, and reports whether the indexes have reached the commit position at.
+// Events that Hold keeps back do not count. The caller must hold s.mu.
 func (s *Set) extend(at int64) (done bool, err error) {
+	// Rebuild the indexes after a scavenge. Otherwise, reads would keep looking for the removed events.
 	if to := s.log.ScavengedTo(); to != s.scavengedTo {
 		s.scavengedTo, s.next, s.all = to, store.Position{}, list{}
 		s.categories, s.types = make(map[string]*list), make(map[string]*list)
 	}
+
 	at = min(at, s.holds.Limit())
 	if (store.Position{Commit: at, Prepare: at}).Before(s.next) {
 		return true, nil
 	}
+
 	left := maxStep
 	err = s.log.Log(s.next, at, func(r *store.Record) bool {
-		if r.Commit > at { // the store shows at least what a scavenge has examined
+		if r.Commit > at { // after a scavenge, the store can return records beyond the requested limit
 			return false
 		}
+
 		if r.Kind == store.Event && !strings.HasPrefix(r.Stream, "$") && !strings.HasPrefix(r.Type, "$") {
 			category, _, _ := strings.Cut(r.Stream, "-")
 			s.all.add(r.Position())
 			listOf(s.categories, category).add(r.Position())
 			listOf(s.types, r.Type).add(r.Position())
 		}
+
 		s.next = r.Position().Next()
 		left--
 		return left > 0
@@ -157,7 +170,7 @@ func (s *Set) extend(at int64) (done bool, err error) {
 	return left > 0 && err == nil, err
 }
 
-// listOf returns the list with a key, and creates it if necessary.
+// listOf returns the list for key, and creates it if it does not exist yet.
 func listOf(lists map[string]*list, key string) *list {
 	l := lists[key]
 	if l == nil {
@@ -167,7 +180,7 @@ func listOf(lists map[string]*list, key string) *list {
 	return l
 }
 
-// find returns the list of an index.
+// find returns the list for the named index. The list is empty if the index is unknown or has no events.
 func (s *Set) find(name string) *list {
 	var l *list
 	if category, ok := strings.CutPrefix(name, categoryPrefix); ok {
@@ -183,12 +196,13 @@ func (s *Set) find(name string) *list {
 	return l
 }
 
-// maxGap is how many other records Walk passes before it seeks the next event instead.
+// maxGap is how many unrelated log records Walk scans before it seeks directly to the next event that it needs.
 const maxGap = 8
 
-// Walk calls yield for the events at the positions of a page until it returns false, and returns the positions that are
-// left, with that of the refused event. It skips events that a scavenge has removed. yield must not keep the record.
-// backward is the direction of the page.
+// Walk reads the event at each position in page and passes it to yield, which must not keep the record. It skips events
+// that a scavenge has removed. Set backward if the page is in reverse order.
+//
+// If yield returns false, Walk stops and returns the remaining positions, starting with the event that yield rejected.
 func (s *Set) Walk(page []store.Position, backward bool, yield func(*store.Record) bool) (rest []store.Position, err error) {
 	at := s.log.Tip().Commit
 	refused, gap := false, 0
@@ -203,6 +217,7 @@ func (s *Set) Walk(page []store.Position, backward bool, yield func(*store.Recor
 		page, gap = page[1:], 0
 		return len(page) > 0
 	}
+
 	for len(page) > 0 && !refused && err == nil {
 		left := len(page)
 		if gap = 0; backward {
@@ -210,6 +225,8 @@ func (s *Set) Walk(page []store.Position, backward bool, yield func(*store.Recor
 		} else {
 			err = s.log.Log(page[0], at, visit)
 		}
+
+		// If the scan did not find the next event, a scavenge has removed it.
 		if len(page) == left && !refused && err == nil {
 			page = page[1:]
 		}

@@ -8,17 +8,17 @@ import (
 	"github.com/goeventstore/eventstore/server/internal/store"
 )
 
-// list is one index. Its methods return copies.
+// list holds the log positions of the events in one index. The pages that it returns are copies.
 type list struct {
-	positions []store.Position // in the order of the log
-	span      int64            // the largest distance from a prepare position to its commit, 0 without transactions
+	positions []store.Position // sorted in log order
+	span      int64            // the largest distance between an event's prepare and commit positions
 }
 
 func (l *list) add(p store.Position) {
 	l.positions, l.span = append(l.positions, p), max(l.span, p.Commit-p.Prepare)
 }
 
-// from returns the positions from the first one for which reached is true.
+// from finds the first position for which reached is true, and returns the list from there on, without copying it.
 func (l *list) from(reached func(store.Position) bool) []store.Position {
 	return l.positions[sort.Search(len(l.positions), func(i int) bool { return reached(l.positions[i]) }):]
 }
@@ -28,6 +28,7 @@ func (l *list) after(start store.Position, limit int) []store.Position {
 	return slices.Clone(rest[:min(limit, len(rest))])
 }
 
+// forward returns up to limit entries whose prepare position is at least prepare, sorted by prepare position.
 func (l *list) forward(prepare int64, limit int) []store.Position {
 	rest := l.from(func(p store.Position) bool { return p.Commit >= prepare })
 	page := make([]store.Position, 0, min(limit, len(rest)))
@@ -40,7 +41,9 @@ func (l *list) forward(prepare int64, limit int) []store.Position {
 	return page
 }
 
+// backward returns up to limit entries whose prepare position is at most prepare, highest prepare position first.
 func (l *list) backward(prepare int64, limit int) []store.Position {
+	// A transaction commits later than it prepares, so the search must begin up to span past the start position.
 	end := len(l.positions) - len(l.from(func(p store.Position) bool { return p.Commit-l.span > prepare }))
 	page := make([]store.Position, 0, min(limit, end))
 	for i := end - 1; i >= 0 && len(page) < limit; i-- {

@@ -13,14 +13,14 @@ import (
 )
 
 const (
-	maxTime  = time.Second          // of one match
-	stepTime = 10 * time.Nanosecond // roughly
+	maxTime  = time.Second          // the time limit for one match
+	stepTime = 10 * time.Nanosecond // roughly how long one matching step takes
 )
 
-// backtracking matches with regexp2.
+// backtracking matches a pattern with the regexp2 engine, which can take exponential time.
 //
-// The time limit of regexp2 is driven by a global goroutine, which outlives the server by two seconds and breaks a
-// testing/synctest bubble. So a match gets the limit only if its worst case is slow, and never in a bubble.
+// A match gets a time limit only if it could be slow, and never inside a testing/synctest bubble. The reason is that
+// regexp2 enforces the limit with a global goroutine, which outlives the server by two seconds and breaks such bubbles.
 type backtracking struct {
 	engine *regexp2.Regexp
 	tree   *syntax.RegexNode
@@ -28,17 +28,19 @@ type backtracking struct {
 
 func compileBacktracking(pattern string) (b *backtracking, err error) {
 	defer func() {
-		if cause := recover(); cause != nil { // the pattern comes from a socket
+		if cause := recover(); cause != nil { // clients supply the pattern, so it must not crash the server
 			b, err = nil, fmt.Errorf("parser panic: %v", cause)
 		}
 	}()
+
 	pattern = dotnet.ForRegexp2(pattern)
 	tree, err := syntax.Parse(pattern, syntax.ParseOptions{})
-	if invalid := new(syntax.Error); errors.As(err, &invalid) { // its text repeats the whole pattern
+	if invalid := new(syntax.Error); errors.As(err, &invalid) { // reword the error, which quotes the whole pattern
 		return nil, fmt.Errorf(string(invalid.Code), invalid.Args...)
 	} else if err != nil {
 		return nil, err
 	}
+
 	return &backtracking{engine: regexp2.MustCompile(pattern), tree: tree.Root}, nil
 }
 
@@ -48,29 +50,34 @@ func (b *backtracking) match(text string) (found bool, steps int, err error) {
 			found, err = false, ErrLimit
 		}
 	}()
+
 	chars := dotnet.UTF16(text)
 	worst := b.worstCase(len(chars))
 	if worst <= maxSteps || inBubble() {
-		b.engine.MatchTimeout = math.MaxInt64 // none
+		b.engine.MatchTimeout = math.MaxInt64 // no time limit
 		found, err = b.engine.MatchRunes(chars)
 		return found, int(min(worst, maxSteps)), err
 	}
+
 	b.engine.MatchTimeout = maxTime
 	begun := time.Now()
 	found, err = b.engine.MatchRunes(chars)
 	return found, int(min(time.Since(begun)/stepTime, maxSteps)), err
 }
 
-// inBubble reports whether the caller runs in a testing/synctest bubble, where times have no monotonic reading.
+// inBubble reports whether the caller is running in a testing/synctest bubble. It relies on time.Now returning no
+// monotonic clock reading there.
 func inBubble() bool {
 	now := time.Now()
 	return now == now.Round(0) //nolint:staticcheck // Equal ignores that reading
 }
 
-// worstCase returns an upper bound for the steps of a match on a string of some length. It may be infinite.
+// worstCase returns an upper bound on the steps needed to match a string of the given length. The bound may be +Inf.
 func (b *backtracking) worstCase(length int) float64 {
 	positions := float64(length + 1)
 	_, steps := cost(b.tree, positions)
+
+	// A pattern that is anchored at the start is tried only once. Any other pattern is tried at every position.
 	first := b.tree
 	for first.T == syntax.NtCapture || first.T == syntax.NtConcatenate || first.T == syntax.NtAtomic {
 		first = first.Children[0]
@@ -81,7 +88,8 @@ func (b *backtracking) worstCase(length int) float64 {
 	return steps * positions
 }
 
-// cost returns in how many ways a node can match at one position, and how many steps it takes to try them all.
+// cost estimates the worst case for one node of a pattern's syntax tree at one position in the text. It returns how
+// many ways the node can match, and how many steps it takes to try them all.
 func cost(n *syntax.RegexNode, positions float64) (ways, steps float64) {
 	switch n.T {
 	case syntax.NtOneloop, syntax.NtNotoneloop, syntax.NtSetloop, syntax.NtOnelazy, syntax.NtNotonelazy, syntax.NtSetlazy:

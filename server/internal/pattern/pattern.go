@@ -1,8 +1,8 @@
-// Package pattern matches the regular expressions of filters as .NET does, with a limit on the time per name.
+// Package pattern matches the regular expressions of filters as .NET does, with a time limit for each match.
 //
-// A pattern that the client can apply is matched as there, in linear time. The rest, such as those with a lookahead, are
-// matched by regexp2, a port of the .NET engine. It differs from .NET in a few details: \w also matches the joiners
-// U+200C and U+200D, (?i) uses Go's case folding, and it accepts some extensions, such as \Q.
+// Patterns that can be translated to Go's syntax are matched in linear time, as in the client. Other patterns, such as
+// those with a lookahead, use regexp2, a port of the .NET engine. It differs from .NET in a few details: \w also
+// matches the joiners U+200C and U+200D, (?i) uses Go's case folding, and it accepts some extensions, such as \Q.
 package pattern
 
 import (
@@ -12,21 +12,21 @@ import (
 	"github.com/goeventstore/eventstore/internal/protocol/dotnet"
 )
 
-// maxSteps is the worst case up to which a match needs no time limit. So many steps take some tens of milliseconds.
+// maxSteps is the most steps that a match may take without a time limit. That many take tens of milliseconds.
 const maxSteps = 4_000_000
 
-// ErrLimit is the error of a match that takes too much time or memory.
+// ErrLimit is returned if a match needs too much time or memory.
 var ErrLimit = errors.New("the match takes too long")
 
 // Pattern is a compiled regular expression. Only one goroutine may use it at a time.
 type Pattern struct {
 	source       string
-	linear       *dotnet.Regexp // nil if the pattern has no translation
-	backtracking *backtracking  // nil until it is needed
-	ofGo         *regexp.Regexp // only from CompileGo
+	linear       *dotnet.Regexp // the pattern translated to Go's syntax; nil if that is not possible
+	backtracking *backtracking  // the fallback engine, compiled only when it is needed
+	ofGo         *regexp.Regexp // set only if the pattern was written in Go's syntax
 }
 
-// Compile compiles a pattern in the syntax of .NET.
+// Compile compiles a pattern that is written in .NET syntax.
 func Compile(pattern string) (p *Pattern, err error) {
 	p = &Pattern{source: pattern}
 	p.linear, err = dotnet.CompileRegexp(pattern)
@@ -39,7 +39,7 @@ func Compile(pattern string) (p *Pattern, err error) {
 	return p, nil
 }
 
-// CompileGo compiles a pattern in the syntax of Go. Its matches take linear time, and have no limit.
+// CompileGo compiles a pattern that is written in Go's syntax. Its matches take linear time and have no time limit.
 func CompileGo(pattern string) (*Pattern, error) {
 	ofGo, err := regexp.Compile(pattern)
 	if err != nil {
@@ -48,17 +48,18 @@ func CompileGo(pattern string) (*Pattern, error) {
 	return &Pattern{ofGo: ofGo}, nil
 }
 
-// fewSteps is how many steps are not worth counting. They take some microseconds.
+// fewSteps is how many steps of a linear-time match are not counted as its cost. They take only microseconds.
 const fewSteps = 4096
 
-// Match reports whether a string contains a match, and about how many steps that took. The only error is ErrLimit.
+// Match reports whether text contains a match, and estimates how many steps the search took. The only possible error is
+// ErrLimit.
 func (p *Pattern) Match(text string) (found bool, steps int, err error) {
 	switch {
 	case p.ofGo != nil:
 		return p.ofGo.MatchString(text), 0, nil
 	case p.linear != nil && len(text) <= maxSteps/p.linear.Size():
 		return p.linear.MatchString(text), max(0, len(text)*p.linear.Size()-fewSteps), nil
-	case p.backtracking == nil: // Go's regexp has no time limit
+	case p.backtracking == nil: // the text is too long for Go's regexp, which has no time limit
 		p.backtracking, err = compileBacktracking(p.source)
 		if err != nil {
 			return false, 0, ErrLimit

@@ -14,7 +14,7 @@ import (
 	"github.com/goeventstore/eventstore/server/internal/store"
 )
 
-// Streams and events of users, beside $user-LOGIN.
+// These streams and event types store the user accounts, along with each user's own $user-LOGIN stream.
 const (
 	usersStream         = "$users"
 	notificationsStream = "$users-password-notifications"
@@ -24,16 +24,16 @@ const (
 	typePasswordChanged = "$PasswordChanged"
 )
 
-// The metadata that a real server writes for these streams.
+// A real server writes this metadata for a user's stream and for the password notifications stream, so we do too.
 const (
 	userMetadata          = `{"$acl":{"$w":"$admins","$d":"$admins","$mw":"$admins"}}`
 	notificationsMetadata = `{"$maxAge":3600}`
 )
 
-// Result is the result of a request about a user, with its name in HTTP.
+// Result is the outcome of a user management request. Its value is the name that the HTTP API reports.
 type Result string
 
-// The results of a request about users.
+// These are the possible outcomes of a user management request.
 const (
 	Success      Result = "Success"
 	NotFound     Result = "NotFound"
@@ -43,7 +43,7 @@ const (
 	Failed       Result = "Error"
 )
 
-// Details is what everybody may know about a user.
+// Details describes a user, without the password hash.
 type Details struct {
 	Login, FullName string
 	Groups          []string
@@ -51,13 +51,14 @@ type Details struct {
 	Updated         time.Time // zero if only the login is known
 }
 
-// AdminLogin is the login of the administrator of a new log. All users of a new log have FirstPassword.
+// AdminLogin is the login of the built-in administrator. FirstPassword is the initial password of all built-in users.
 const (
 	AdminLogin    = "admin"
 	FirstPassword = "changeit"
 )
 
-// builtInUsers returns the users of a new log. Their passwords are hashed only once, because tests start many servers.
+// builtInUsers returns the users that every new database starts with. The result is cached because hashing their
+// passwords is slow and tests start many servers.
 var builtInUsers = sync.OnceValue(func() []storedUser {
 	made := []storedUser{
 		{LoginName: AdminLogin, FullName: "Event Store Administrator", Groups: []string{access.RoleAdmins}},
@@ -69,11 +70,11 @@ var builtInUsers = sync.OnceValue(func() []storedUser {
 	return made
 })
 
-// FirstEvents returns the first events of a new log, which create the built-in users. The order is that of a real
-// server.
+// FirstEvents returns the events that create the built-in users in a new log, in the order that a real server uses.
 func FirstEvents() []core.FirstEvent {
 	made := builtInUsers()
 	var all []core.FirstEvent
+
 	for i := range made {
 		all = append(all, core.FirstEvent{Stream: store.MetastreamPrefix + userPrefix + made[i].LoginName, Number: 0, Event: core.JSONEvent(core.TypeMetadata, []byte(userMetadata))})
 	}
@@ -86,16 +87,18 @@ func FirstEvents() []core.FirstEvent {
 	return all
 }
 
-// Create creates a user. It succeeds if the user exists already with this password.
+// Create creates a user. It also succeeds, without changing anything, if the user already exists with this password.
 func (u *Service) Create(by *access.User, login, fullName, password string, groups []string) Result {
 	if !by.IsAdmin() {
 		return Unauthorized
 	}
+
 	v := u.node.View()
 	info, err := v.Info(userPrefix + login)
 	if err != nil {
 		return Failed
 	}
+
 	switch data, _, result := u.userData(login); {
 	case result == Failed:
 		return Failed
@@ -104,7 +107,9 @@ func (u *Service) Create(by *access.User, login, fullName, password string, grou
 	case result == Success:
 		return Conflict
 	}
-	// If the user was deleted before, new metadata make the stream readable again, without its old events.
+
+	// Write the metadata first. If a user with this login was deleted earlier, this makes the stream readable again,
+	// without its old events.
 	result, err := u.node.WriteEvent(store.MetastreamPrefix+userPrefix+login, core.ExpectAny, core.JSONEvent(core.TypeMetadata, []byte(userMetadata)))
 	switch {
 	case err == nil && result == messages.WrongExpectedVersion:
@@ -112,11 +117,13 @@ func (u *Service) Create(by *access.User, login, fullName, password string, grou
 	case err != nil || result != messages.Success:
 		return Failed
 	}
+
 	data := storedUser{LoginName: login, FullName: fullName, Groups: groups}
 	data.setPassword(password)
 	if written := u.write(&data, typeUserCreated, info.Last); written != Success {
 		return written
 	}
+
 	return resultOf(u.node.WriteEvent(usersStream, core.ExpectAny, messages.NewEvent{Type: typeUser, Data: []byte(login)}))
 }
 
@@ -164,7 +171,7 @@ func (u *Service) ResetPassword(by *access.User, login, password string) Result 
 	})
 }
 
-// ChangePassword replaces the password of a user. Everybody may do this who knows the current one.
+// ChangePassword replaces the password of a user. Anyone who knows the current password may do this.
 func (u *Service) ChangePassword(login, current, password string) Result {
 	return u.change(login, true, func(d *storedUser) bool {
 		if !u.verify(d, current) {
@@ -180,10 +187,12 @@ func (u *Service) Remove(by *access.User, login string) Result {
 	if !by.IsAdmin() {
 		return Unauthorized
 	}
+
 	_, event, result := u.userData(login)
 	if result != Success {
 		return result
 	}
+
 	deleted := u.deleteEvents(login, event.Number)
 	if notified := u.writePasswordChanged(login); notified != Success {
 		return notified
@@ -191,7 +200,7 @@ func (u *Service) Remove(by *access.User, login string) Result {
 	return deleted
 }
 
-// deleteEvents soft-deletes the stream of a user.
+// deleteEvents soft-deletes the stream that stores a user's account.
 func (u *Service) deleteEvents(login string, expected int64) Result {
 	a, err := u.node.DeleteStream(userPrefix+login, expected, false)
 	return resultOf(a.Result, err)
@@ -217,6 +226,7 @@ func (u *Service) List() ([]Details, Result) {
 	case !info.Exists():
 		return nil, NotFound
 	}
+
 	var logins []string
 	for number := info.Min; number <= info.Last; number++ {
 		e, err := v.EventRecord(usersStream, number)
@@ -227,6 +237,7 @@ func (u *Service) List() ([]Details, Result) {
 			logins = append(logins, login)
 		}
 	}
+
 	var found []Details
 	for _, login := range logins {
 		switch details, result := u.Get(login); result {
@@ -237,13 +248,14 @@ func (u *Service) List() ([]Details, Result) {
 			return nil, result
 		}
 	}
+
 	slices.SortFunc(found, func(a, b Details) int {
 		return cmp.Or(strings.Compare(strings.ToLower(a.Login), strings.ToLower(b.Login)), strings.Compare(a.Login, b.Login))
 	})
 	return found, Success
 }
 
-// userData reads the last event of a user.
+// userData reads a user's current data from the last event of the user's stream. It also returns that event.
 func (u *Service) userData(login string) (storedUser, *store.Record, Result) {
 	_, event, err := u.node.View().Event(userPrefix+login, -1)
 	switch {
@@ -252,6 +264,7 @@ func (u *Service) userData(login string) (storedUser, *store.Record, Result) {
 	case event == nil:
 		return storedUser{}, nil, NotFound
 	}
+
 	data, ok := parseUser(event)
 	if !ok {
 		return storedUser{}, nil, Failed
@@ -259,16 +272,18 @@ func (u *Service) userData(login string) (storedUser, *store.Record, Result) {
 	return data, event, Success
 }
 
-// change writes a changed version of a user. change reports whether the change is allowed. notify says that other nodes
-// have to forget the password.
+// change reads a user's data, lets the callback modify it, and writes it back. The callback returns false to deny the
+// request. If notify is set, change first writes a password change notification.
 func (u *Service) change(login string, notify bool, change func(*storedUser) bool) Result {
 	data, event, result := u.userData(login)
 	if result != Success {
 		return result
 	}
+
 	if !change(&data) {
 		return Unauthorized
 	}
+
 	if notify {
 		if notified := u.writePasswordChanged(login); notified != Success {
 			return notified
@@ -281,17 +296,19 @@ func (u *Service) write(data *storedUser, eventType string, expected int64) Resu
 	return resultOf(u.node.WriteEvent(userPrefix+data.LoginName, expected, core.JSONEvent(eventType, data.encode())))
 }
 
-// writePasswordChanged writes the event that tells nodes to forget a password.
+// writePasswordChanged writes a password change notification, which tells nodes to drop a user's cached password.
 func (u *Service) writePasswordChanged(login string) Result {
 	_, earlier, err := u.node.View().Event(notificationsStream, -1)
 	if err != nil {
 		return Failed
 	}
+
 	if earlier == nil {
 		if _, err := u.node.WriteEvent(store.MetastreamPrefix+notificationsStream, core.ExpectAny, core.JSONEvent(core.TypeMetadata, []byte(notificationsMetadata))); err != nil {
 			return Failed
 		}
 	}
+
 	data := dotnet.EncodeIndented(struct {
 		LoginName string `json:"loginName"`
 	}{login})
@@ -306,7 +323,7 @@ func (u *Service) writePasswordChanged(login string) Result {
 	}
 }
 
-// resultOf returns the result for the reply to a write.
+// resultOf converts the outcome of a write or a delete to the result of the user management request.
 func resultOf(result messages.OperationResult, err error) Result {
 	switch {
 	case err != nil:

@@ -20,10 +20,10 @@ import (
 	"github.com/goeventstore/eventstore/server/internal/store"
 )
 
-// userPrefix and a login are the name of the user's stream. Its last event has everything about the user.
+// userPrefix followed by a login is the name of the stream that stores that user.
 const userPrefix = "$user-"
 
-// storedUser is the data of this event.
+// storedUser is the JSON body of an event in a user's stream. The last event holds the user's complete current state.
 type storedUser struct {
 	LoginName string   `json:"loginName"`
 	FullName  string   `json:"fullName"`
@@ -33,10 +33,10 @@ type storedUser struct {
 	Groups    []string `json:"groups,omitzero"`
 }
 
-// encode returns the data in the format of a real server.
+// encode returns the user as JSON, formatted the way a real server formats it.
 func (d *storedUser) encode() []byte { return dotnet.EncodeIndented(d) }
 
-// How a real server hashes passwords.
+// Passwords are hashed with PBKDF2, with the same parameters that a real server uses.
 const (
 	hashIterations = 1000
 	hashSize       = 20
@@ -44,14 +44,14 @@ const (
 	minSaltSize    = 8
 )
 
-// setPassword hashes a password with a new salt.
+// setPassword generates a new salt and stores it together with the password's hash.
 func (d *storedUser) setPassword(password string) {
 	salt := make([]byte, saltSize)
-	_, _ = rand.Read(salt) // it does not fail
+	_, _ = rand.Read(salt) // rand.Read never fails
 	d.Salt, d.Hash = base64.StdEncoding.EncodeToString(salt), hashOf(password, salt)
 }
 
-// verify reports whether the password is right. It is slow on purpose.
+// verify reports whether password matches the stored hash. Hashing is deliberately slow.
 func (d *storedUser) verify(password string) bool {
 	salt, err := base64.StdEncoding.DecodeString(d.Salt)
 	if err != nil || len(salt) < minSaltSize {
@@ -63,56 +63,56 @@ func (d *storedUser) verify(password string) bool {
 func hashOf(password string, salt []byte) string {
 	key, err := pbkdf2.Key(sha1.New, password, salt, hashIterations, hashSize)
 	if err != nil {
-		return "-" // not a possible hash: where SHA-1 is forbidden, no password is right
+		return "-" // SHA-1 is forbidden on this system, so return a value that matches no real hash
 	}
 	return base64.StdEncoding.EncodeToString(key)
 }
 
-// account is a user as of one event, with what is known about the password.
+// account is a cache entry for one version of a user. It also remembers the results of password checks.
 type account struct {
-	number int64 // of the event
+	number int64 // the number of the event that this version was read from
 	data   storedUser
 	user   *access.User
 
-	// Digests of the right password and of the last wrong one, once they were given. So a password is hashed only once.
-	// When the right one is known, wrong ones are not hashed at all.
+	// right and wrong hold fast digests of the correct password and of the last wrong password, or nil until a client
+	// has sent one. They avoid repeating the slow hash. Once right is set, no password needs the slow hash.
 	right, wrong atomic.Pointer[[sha256.Size]byte]
 }
 
-// Service checks passwords and manages users. It caches accounts. Events never change, so a cached account stays valid
-// for its event.
+// Service checks passwords and manages users. It caches each account until the user's stream gets a newer event.
 type Service struct {
 	node      *core.Node
-	everybody *access.User // the user of all requests if authorization is switched off, else nil
+	everybody *access.User // if authorization is disabled, the user that all requests run as; otherwise nil
 
-	// changes counts the changes of users.
+	// changes is incremented whenever a user is modified, so that connections know when to check credentials again.
 	changes atomic.Uint64
 
 	mu      sync.Mutex
 	byLogin map[string]*account
 
-	// hashing is locked while a password is hashed, so that many wrong passwords keep only one processor busy.
+	// hashing allows only one password check at a time, so that a flood of wrong passwords can occupy only one CPU.
 	hashing sync.Mutex
 }
 
 // Version changes whenever a user is changed. A successful SignIn stays valid while the version is the same.
 func (u *Service) Version() uint64 { return u.changes.Load() }
 
-// maxAccounts bounds the cache. It is emptied when there are more.
+// maxAccounts is the capacity of the account cache. When the cache is full, it is cleared.
 const maxAccounts = 10_000
 
-// Reasons why a user cannot sign in.
+// SignIn returns these errors when it rejects a user.
 var (
 	ErrUnauthorized = errors.New("unknown login, wrong password or disabled user")
 	ErrOtherLogin   = errors.New("the user's stream contains a different login")
 )
 
-// SignIn returns the user with this login and password. The time that it takes does not depend on the password. Errors
-// other than ErrUnauthorized and ErrOtherLogin are those of the store.
+// SignIn returns the user with this login and password. Passwords are compared in constant time. Any error other than
+// ErrUnauthorized and ErrOtherLogin comes from reading the store.
 func (u *Service) SignIn(login, password string) (*access.User, error) {
 	if u.everybody != nil {
 		return u.everybody, nil
 	}
+
 	a, err := u.account(login)
 	switch {
 	case err != nil:
@@ -134,7 +134,7 @@ func (u *Service) SwitchRightsOff() {
 	u.everybody = &access.User{Login: "system", Roles: []string{access.RoleAdmins}}
 }
 
-// account returns the current account of a login.
+// account returns the current account for a login, from the cache if the user has not changed.
 func (u *Service) account(login string) (*account, error) {
 	_, event, err := u.node.View().Event(userPrefix+login, -1)
 	if err != nil {
@@ -143,12 +143,14 @@ func (u *Service) account(login string) (*account, error) {
 	if event == nil {
 		return nil, ErrUnauthorized
 	}
+
 	u.mu.Lock()
 	a := u.byLogin[login]
 	u.mu.Unlock()
 	if a != nil && a.number == event.Number {
 		return a, nil
 	}
+
 	data, ok := parseUser(event)
 	if !ok {
 		return nil, ErrUnauthorized
@@ -177,17 +179,21 @@ func (u *Service) remember(login string, a *account) {
 	u.byLogin[strings.Clone(login)] = a
 }
 
-// check reports whether the password is right, and remembers the result.
+// check reports whether password is correct for the account. It caches the result, because hashing is slow.
 func (u *Service) check(a *account, password string) bool {
 	given := sha256.Sum256([]byte(password))
 	if good, known := a.checkRemembered(&given); known {
 		return good
 	}
+
 	u.hashing.Lock()
 	defer u.hashing.Unlock()
-	if good, known := a.checkRemembered(&given); known { // another goroutine has checked the same password
+
+	// Another goroutine may have cached the result while we waited for the lock.
+	if good, known := a.checkRemembered(&given); known {
 		return good
 	}
+
 	good := a.data.verify(password)
 	if good {
 		a.right.Store(&given)
@@ -197,14 +203,15 @@ func (u *Service) check(a *account, password string) bool {
 	return good
 }
 
-// verify is storedUser.verify for one caller at a time.
+// verify reports whether password matches the user's stored hash. Checks run one at a time, to limit their CPU use.
 func (u *Service) verify(d *storedUser, password string) bool {
 	u.hashing.Lock()
 	defer u.hashing.Unlock()
 	return d.verify(password)
 }
 
-// checkRemembered compares a password with those that were checked before. known is false if it has to be hashed.
+// checkRemembered tries to check a password from its digest and the cached results of earlier checks. If known is
+// false, the cache has no answer and the caller must hash the password.
 func (a *account) checkRemembered(given *[sha256.Size]byte) (good, known bool) {
 	if right := a.right.Load(); right != nil {
 		return subtle.ConstantTimeCompare(right[:], given[:]) == 1, true
@@ -213,10 +220,11 @@ func (a *account) checkRemembered(given *[sha256.Size]byte) (good, known bool) {
 	return false, wrong != nil && *wrong == *given
 }
 
-// New returns the users in the log of a node.
+// New returns a Service for the users that are stored in the node's log.
 func New(n *core.Node) *Service { return &Service{node: n} }
 
-// Committed makes changes of users take effect before the replies are sent. The writer calls it after each commit.
+// Committed changes Version if a commit touched a user's stream. The log writer calls it after each commit and before
+// it sends the replies, so that a change to a user is in effect by the time it is acknowledged.
 func (u *Service) Committed(streams []string) {
 	for _, stream := range streams {
 		if stream[0] == '$' && isUserStream(stream) {
@@ -225,7 +233,7 @@ func (u *Service) Committed(streams []string) {
 	}
 }
 
-// isUserStream reports whether a stream is that of a user, or its metastream.
+// isUserStream reports whether stream stores a user's account, or is the metadata stream of such a stream.
 func isUserStream(stream string) bool {
 	return strings.HasPrefix(strings.TrimPrefix(stream, store.MetastreamPrefix), userPrefix)
 }
