@@ -99,8 +99,9 @@ func TestGrantsEnd(t *testing.T) {
 	require.Equal(t, messages.Success, write())
 }
 
-// TestRightsCostNothing checks that a request to a stream without metadata does not allocate memory for its permission.
-func TestRightsCostNothing(t *testing.T) {
+// TestPermissionChecksDoNotAllocate checks that a request to a stream without metadata does not allocate memory for its
+// permission.
+func TestPermissionChecksDoNotAllocate(t *testing.T) {
 	n := run(t)
 	n.adminPeer(t).appended("s", core.ExpectAny, "a")
 	for _, u := range everybody {

@@ -13,9 +13,9 @@ const (
 	largestEvent  = 16 << 20
 )
 
-// appendLimits validates the configured size limits for appends and events, as a real server does at startup, and
+// applyAppendLimits validates the configured size limits for appends and events, as a real server does at startup, and
 // stores them in rules.
-func (cfg *Config) appendLimits(rules *core.Rules) error {
+func (cfg *Config) applyAppendLimits(rules *core.Rules) error {
 	size, event, largest := cfg.MaxAppendSize, cfg.MaxAppendEventSize, core.MaxEventSize
 	if rules.Kurrent {
 		largest = largestAppend

@@ -37,7 +37,7 @@ func (s *Server) backup(ctx context.Context, to func(size int64) io.Writer) erro
 	}
 
 	out := &backupWriter{stop: s.stop, ctx: ctx}
-	if err := out.ended(); err != nil {
+	if err := out.stopReason(); err != nil {
 		return err
 	}
 
@@ -45,8 +45,8 @@ func (s *Server) backup(ctx context.Context, to func(size int64) io.Writer) erro
 		out.to = to(size)
 		return out
 	})
-	if out.failed != nil {
-		err = out.failed // bbolt does not wrap the writer's error, so errors.Is would not find it
+	if out.lastErr != nil {
+		err = out.lastErr // bbolt does not wrap the writer's error, so errors.Is would not find it
 	}
 	if err != nil {
 		return fmt.Errorf("back up %s: %w", s.disk.Path(), err)
@@ -56,23 +56,23 @@ func (s *Server) backup(ctx context.Context, to func(size int64) io.Writer) erro
 
 // backupWriter makes a backup interruptible: its writes fail once the context is done or the server is closed.
 type backupWriter struct {
-	ctx    context.Context //nolint:containedctx // an io.Writer gets no context
-	stop   <-chan struct{}
-	to     io.Writer
-	failed error // the error that the last Write returned
+	ctx     context.Context //nolint:containedctx // an io.Writer gets no context
+	stop    <-chan struct{}
+	to      io.Writer
+	lastErr error // the error that the last Write returned
 }
 
 // Write implements io.Writer.
 func (w *backupWriter) Write(b []byte) (n int, err error) {
-	if err = w.ended(); err == nil {
+	if err = w.stopReason(); err == nil {
 		n, err = w.to.Write(b)
 	}
-	w.failed = err
+	w.lastErr = err
 	return n, err
 }
 
-// ended returns the reason why the backup must stop, or nil if it can continue.
-func (w *backupWriter) ended() error {
+// stopReason returns why the backup must stop, or nil if it can continue.
+func (w *backupWriter) stopReason() error {
 	select {
 	case <-w.ctx.Done():
 		return context.Cause(w.ctx)

@@ -37,14 +37,14 @@ type Cluster struct {
 	closing  sync.Once
 	err      error
 
-	mu          sync.Mutex
-	world       *quorum.World // simulates elections, replication and gossip
-	slots       []*nodeSlot
-	toNotify    map[int]bool   // the nodes that have not been notified of a state change yet
-	rewrite     GossipRewriter // lets a test alter gossip responses; may be nil
-	rewriteHint HintRewriter   // lets a test alter redirects to the leader; may be nil
-	changedCh   chan struct{}  // closed and replaced whenever a node's state changes, to wake waiters
-	closed      bool
+	mu            sync.Mutex
+	world         *quorum.World // simulates elections, replication and gossip
+	slots         []*nodeSlot
+	toNotify      map[int]bool   // the nodes that have not been notified of a state change yet
+	rewriteGossip GossipRewriter // lets a test alter gossip responses; may be nil
+	rewriteHint   HintRewriter   // lets a test alter redirects to the leader; may be nil
+	changedCh     chan struct{}  // closed and replaced whenever a node's state changes, to wake waiters
+	closed        bool
 }
 
 // nodeSlot holds what the cluster keeps about a node across restarts, such as its addresses, and points to the node
@@ -59,8 +59,8 @@ type nodeSlot struct {
 // portStep is added to each fixed port in Config for every further node, so that the nodes' ports do not collide.
 const portStep = 10
 
-// respawn is how long a node that has stopped itself stays down before it restarts.
-const respawn = time.Second
+// restartDelay is how long a node that has stopped itself stays down before it restarts.
+const restartDelay = time.Second
 
 // ErrNoNode is returned if the cluster has no node with the given number, or if that node is not running.
 var ErrNoNode = errors.New("no such node")
@@ -100,11 +100,11 @@ func StartCluster(nodes int, cfg Config) (*Cluster, error) {
 
 	var err error
 	for id := range nodes {
-		var p *nodeSlot
-		if p, err = c.newSlot(id); err != nil {
+		var slot *nodeSlot
+		if slot, err = c.newSlot(id); err != nil {
 			break
 		}
-		c.slots = append(c.slots, p)
+		c.slots = append(c.slots, slot)
 	}
 
 	// Start all nodes under one lock, so that no node gossips before every address is known.
@@ -126,8 +126,8 @@ func StartCluster(nodes int, cfg Config) (*Cluster, error) {
 // newSlot creates the slot for a new node and derives the node's ports from its number. Port 0 stays 0, so that a free
 // port is chosen when the node first starts.
 func (c *Cluster) newSlot(id int) (*nodeSlot, error) {
-	p := &nodeSlot{cfg: c.cfg}
-	for _, addr := range []*string{&p.cfg.TCP, &p.cfg.HTTP, &p.cfg.Secure} {
+	slot := &nodeSlot{cfg: c.cfg}
+	for _, addr := range []*string{&slot.cfg.TCP, &slot.cfg.HTTP, &slot.cfg.Secure} {
 		if *addr == "" {
 			continue
 		}
@@ -146,7 +146,7 @@ func (c *Cluster) newSlot(id int) (*nodeSlot, error) {
 		}
 		*addr = net.JoinHostPort(host, strconv.FormatUint(n, 10))
 	}
-	return p, nil
+	return slot, nil
 }
 
 // clusterHost lets the simulation and the nodes call back into the cluster. It implements quorum.Host and core.Cluster.
@@ -189,20 +189,20 @@ func (h *clusterHost) Restart(node int) {
 		c.stopNodeAndLog(node, n)
 
 		select {
-		case <-time.After(respawn):
+		case <-time.After(restartDelay):
 		case <-c.stop:
 			return
 		}
 
-		if err := c.startAgain(node); err != nil {
+		if err := c.finishRestart(node); err != nil {
 			c.log.LogAttrs(context.Background(), slog.LevelError, "node restart failed", slog.Int("node", node), slog.Any("err", err))
 		}
 	})
 }
 
-// startAgain completes a node's automatic restart. It does nothing if the node was killed or started in the meantime,
-// or if the cluster is closed.
-func (c *Cluster) startAgain(id int) error {
+// finishRestart completes a node's automatic restart. It does nothing if the node was killed or started in the
+// meantime, or if the cluster is closed.
+func (c *Cluster) finishRestart(id int) error {
 	w := c.lock()
 	defer c.unlock()
 	if c.closed || !c.slots[id].restarting {
@@ -282,11 +282,11 @@ func (c *Cluster) Start(id int) error {
 
 // start starts the server of a node, unless it is already running. The caller must hold the cluster's lock.
 func (c *Cluster) start(w *quorum.World, id int) error {
-	p := c.slots[id]
-	if p.node != nil {
+	slot := c.slots[id]
+	if slot.node != nil {
 		return nil
 	}
-	p.restarting = false
+	slot.restarting = false
 
 	// Rebuild the node's store from the committed part of its simulated log.
 	log := store.NewMemory(0)
@@ -303,7 +303,7 @@ func (c *Cluster) start(w *quorum.World, id int) error {
 	n := &clusterNode{cluster: c, id: id, gate: gate.New(), done: make(chan struct{})}
 	n.Member = core.NewMember((*clusterHost)(c), id, log, status.Committed, n.gate)
 
-	cfg := p.cfg
+	cfg := slot.cfg
 	cfg.node = n
 	cfg.Listen = n.gate.Listen(c.cfg.Listen)
 	n.role.Store(&nodeRole{state: quorum.Unknown})
@@ -313,10 +313,10 @@ func (c *Cluster) start(w *quorum.World, id int) error {
 	}
 
 	n.server = s
-	p.identity = s.http.NodeIdentity()
-	s.pinAddresses(&p.cfg) // the node keeps its ports when it restarts
-	p.node = n
-	w.Start(id, p.identity.Instance)
+	slot.identity = s.http.NodeIdentity()
+	s.pinAddresses(&slot.cfg) // the node keeps its ports when it restarts
+	slot.node = n
+	w.Start(id, slot.identity.Instance)
 	n.updateRole()
 
 	// A client can ask the server to shut down. The cluster must then mark the node as down.
@@ -384,10 +384,10 @@ func (c *Cluster) AddReadOnlyReplica() (int, error) { return c.add(true) }
 // add starts a new non-voting node and returns its number.
 func (c *Cluster) add(readOnly bool) (int, error) {
 	w := c.lock()
-	p, err := c.newSlot(len(c.slots))
+	slot, err := c.newSlot(len(c.slots))
 	id := len(c.slots)
 	if err == nil {
-		c.slots = append(c.slots, p)
+		c.slots = append(c.slots, slot)
 		w.Add(readOnly)
 	}
 	c.unlock()
@@ -448,15 +448,15 @@ func leaderOf(w *quorum.World) (leader int, ok bool) {
 func (c *Cluster) WaitReady(ctx context.Context) error {
 	for {
 		w := c.lock()
-		ready, moved := c.ready(w), c.changedCh
+		ready, changed := c.ready(w), c.changedCh
 		c.unlock()
 		if ready {
 			return nil
 		}
 
 		select {
-		case <-moved:
-		case <-time.After(gossipAgain): // changes in gossip are not signaled, so poll for them
+		case <-changed:
+		case <-time.After(gossipPollInterval): // changes in gossip are not signaled, so poll for them
 		case <-c.stop:
 			return core.ErrClosed
 		case <-ctx.Done():
@@ -465,8 +465,8 @@ func (c *Cluster) WaitReady(ctx context.Context) error {
 	}
 }
 
-// gossipAgain is how often WaitReady polls to see whether the nodes' gossip is up to date.
-const gossipAgain = 100 * time.Millisecond
+// gossipPollInterval is how often WaitReady polls to see whether the nodes' gossip is up to date.
+const gossipPollInterval = 100 * time.Millisecond
 
 // ready reports whether the cluster has a working leader and every running node has caught up with it. The caller must
 // hold the cluster's lock.
@@ -476,7 +476,7 @@ func (c *Cluster) ready(w *quorum.World) bool {
 		return false
 	}
 
-	at := w.Status(leader)
+	leaderStatus := w.Status(leader)
 	for id := range w.Nodes() {
 		s := w.Status(id)
 		switch {
@@ -484,7 +484,7 @@ func (c *Cluster) ready(w *quorum.World) bool {
 			return false
 		case !w.Up(id):
 			continue
-		case s.Committed != at.Committed, s.Committed < 2, !c.slots[id].node.Published(s.Committed), !w.Settled(id):
+		case s.Committed != leaderStatus.Committed, s.Committed < 2, !c.slots[id].node.Published(s.Committed), !w.Settled(id):
 			return false
 		}
 

@@ -117,7 +117,7 @@ func TestANodeIsKilledDuringAnElection(t *testing.T) {
 
 // TestAKilledNodeStaysDown checks this also for a node that has ended by itself and was about to start again.
 func TestAKilledNodeStaysDown(t *testing.T) {
-	for name, kill := range map[string]time.Duration{"at once": 0, "while it is down": respawn / 2} {
+	for name, kill := range map[string]time.Duration{"at once": 0, "while it is down": restartDelay / 2} {
 		t.Run(name, func(t *testing.T) {
 			runCluster(t, 3, func(t *testing.T, c *testCluster) {
 				leader, _ := c.roles()

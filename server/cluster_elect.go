@@ -10,8 +10,8 @@ import (
 	"github.com/goeventstore/eventstore/server/internal/quorum"
 )
 
-// electStep is how often Elect checks whether the node has become the leader.
-const electStep = 10 * time.Millisecond
+// electPollInterval is how often Elect checks whether the node has become the leader.
+const electPollInterval = 10 * time.Millisecond
 
 // Elect makes a node the leader, like raising its priority and asking the leader to resign on a real cluster. The old
 // leader rejects new writes, completes those in progress and becomes a follower. No acknowledged write is lost in any
@@ -40,7 +40,7 @@ func (c *Cluster) elect(ctx context.Context, id int) error {
 		<-c.electing
 	}()
 
-	ticker := time.NewTicker(electStep)
+	ticker := time.NewTicker(electPollInterval)
 	defer ticker.Stop()
 	for first := true; ctx.Err() == nil; first = false {
 		if done, err := c.promote(id, first); done || err != nil {
@@ -60,7 +60,7 @@ func (c *Cluster) promote(id int, first bool) (done bool, err error) {
 	w := c.lock()
 	defer c.unlock()
 
-	if err := c.electable(w, id); err != nil || c.slots[id].restarting {
+	if err := c.checkElectable(w, id); err != nil || c.slots[id].restarting {
 		return false, err
 	}
 
@@ -71,9 +71,9 @@ func (c *Cluster) promote(id int, first bool) (done bool, err error) {
 	return w.Promote(id) && serves, nil
 }
 
-// electable returns nil if the node can become the leader, and otherwise an error that explains why it cannot. Nodes
-// that are restarting automatically count as running.
-func (c *Cluster) electable(w *quorum.World, id int) error {
+// checkElectable returns nil if the node can become the leader, and otherwise an error that explains why it cannot.
+// Nodes that are restarting automatically count as running.
+func (c *Cluster) checkElectable(w *quorum.World, id int) error {
 	switch {
 	case c.closed:
 		return core.ErrClosed

@@ -30,7 +30,7 @@ func (c *testCluster) elects(id int, within time.Duration, knownBy ...int) {
 	require.NoError(c.tb, c.Elect(ctx, id))
 	require.Equal(c.tb, id, c.leader())
 	for _, other := range knownBy {
-		require.Equal(c.tb, id, c.running(other).cluster.role.Load().whom)
+		require.Equal(c.tb, id, c.running(other).cluster.role.Load().leaderID)
 		for i, m := range c.knownBy(other) {
 			require.Equal(c.tb, i == id, m.Alive && m.State == quorum.Master, "node %d about node %d", other, i)
 		}
@@ -107,7 +107,7 @@ func TestElectAfterAFault(t *testing.T) {
 	}
 }
 
-func TestElectRefuses(t *testing.T) {
+func TestElectRejectsIneligibleNodes(t *testing.T) {
 	runCluster(t, 3, func(t *testing.T, c *testCluster) {
 		leader, others := c.roles()
 		clone, err := c.AddClone()

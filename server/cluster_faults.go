@@ -26,15 +26,15 @@ func (c *Cluster) Kill(id int) error {
 		return ErrNoNode
 	}
 
-	p := c.slots[id]
-	n, again := p.node, p.restarting
-	p.restarting = false
+	slot := c.slots[id]
+	n, restarting := slot.node, slot.restarting
+	slot.restarting = false
 	c.mu.Unlock()
 
 	switch {
 	case n != nil:
 		return c.stopNode(id, n)
-	case again:
+	case restarting:
 		return nil
 	}
 	return ErrNoNode
@@ -116,7 +116,7 @@ func (c *Cluster) Prefer(id, priority int) error {
 // RewriteGossip installs a function that changes the nodes' gossip. Pass nil to remove it.
 func (c *Cluster) RewriteGossip(f GossipRewriter) {
 	c.mu.Lock()
-	c.rewrite = f
+	c.rewriteGossip = f
 	c.mu.Unlock()
 }
 
@@ -144,9 +144,9 @@ func (c *Cluster) RolledBack() []RolledBack {
 	w := c.lock()
 	defer c.unlock()
 
-	var gone []RolledBack
+	var lost []RolledBack
 	for _, r := range w.RolledBack() {
-		gone = append(gone, RolledBack{r.Stream, r.Number, r.ID})
+		lost = append(lost, RolledBack{r.Stream, r.Number, r.ID})
 	}
-	return gone
+	return lost
 }

@@ -39,7 +39,7 @@ func TestALeaderIsNotReadyBeforeItHasLoadedItsGroups(t *testing.T) {
 	})
 }
 
-func TestAFollowerKeepsNoGroupThatItHasRefused(t *testing.T) {
+func TestAFollowerKeepsNoGroupThatItHasRejected(t *testing.T) {
 	runCluster(t, 3, func(t *testing.T, c *testCluster) {
 		_, others := c.roles()
 		follower := c.running(others[0])

@@ -30,28 +30,28 @@ type clusterNode struct {
 
 // nodeRole is a snapshot of a node's state and of who it thinks the leader is. Requests read it without locking.
 type nodeRole struct {
-	state  quorum.State
-	whom   int            // the leader's node number, or negative if no leader is known
-	leader *pb.LeaderInfo // the leader's addresses; nil if no leader is known or this node is the leader
+	state    quorum.State
+	leaderID int            // the leader's node number, or negative if no leader is known
+	leader   *pb.LeaderInfo // the leader's addresses; nil if no leader is known or this node is the leader
 }
 
 // leads reports whether the node is the leader.
-func (s *nodeRole) leads() bool { return s.state == quorum.Master }
+func (r *nodeRole) leads() bool { return r.state == quorum.Master }
 
 // updateRole copies the node's current role from the simulation. The caller must hold the cluster's lock.
 func (n *clusterNode) updateRole() {
 	status := n.cluster.world.Status(n.id)
-	s := &nodeRole{state: status.State, whom: status.Leader}
+	role := &nodeRole{state: status.State, leaderID: status.Leader}
 	if status.Leader >= 0 && status.Leader != n.id {
-		s.leader = leaderInfo(n.cluster.slots[status.Leader].identity)
+		role.leader = leaderInfo(n.cluster.slots[status.Leader].identity)
 	}
-	n.role.Store(s)
+	n.role.Store(role)
 }
 
 // serves reports whether the node is the leader or knows which node is.
 func (n *clusterNode) serves() bool {
-	s := n.role.Load()
-	return s.leads() || s.leader != nil
+	role := n.role.Load()
+	return role.leads() || role.leader != nil
 }
 
 // leaderInfo returns a leader's addresses in the form that a NotHandled reply needs. The result points into a copy of
@@ -108,11 +108,11 @@ func isLeaderOnly(c messages.Command) bool {
 	return false
 }
 
-// refusal checks whether the node can accept a TCP request in its current role. It returns nil if the node will serve
+// rejection checks whether the node can accept a TCP request in its current role. It returns nil if the node will serve
 // or forward the request, and otherwise the NotHandled reply to send.
-func (n *clusterNode) refusal(f *messages.Frame) *pb.NotHandled {
-	s := n.role.Load()
-	if s.leads() {
+func (n *clusterNode) rejection(f *messages.Frame) *pb.NotHandled {
+	role := n.role.Load()
+	if role.leads() {
 		if isLeaderOnly(f.Command) && !n.server.groups.Running() {
 			return &pb.NotHandled{Reason: pb.NotHandled_NotReady.Enum()}
 		}
@@ -123,46 +123,46 @@ func (n *clusterNode) refusal(f *messages.Frame) *pb.NotHandled {
 	requires := isLeaderOnly(f.Command) || (field != 0 && requiresLeader(f.Body, field))
 
 	switch {
-	case field != 0 && !isWrite(f.Command) && n.cluster.cfg.Dialect.rules().ReadsAsLeader(s.state):
-	case s.leader == nil && (requires || isWrite(f.Command)):
+	case field != 0 && !isWrite(f.Command) && n.cluster.cfg.Dialect.rules().ReadsAsLeader(role.state):
+	case role.leader == nil && (requires || isWrite(f.Command)):
 		return &pb.NotHandled{Reason: pb.NotHandled_NotReady.Enum()}
-	case s.leader != nil && s.state == quorum.ReadOnlyReplica && isWrite(f.Command):
-		return notHandled(pb.NotHandled_IsReadOnly, n.hint(s))
+	case role.leader != nil && role.state == quorum.ReadOnlyReplica && isWrite(f.Command):
+		return notHandled(pb.NotHandled_IsReadOnly, n.leaderHint(role))
 	case requires:
-		return notHandled(pb.NotHandled_NotLeader, n.hint(s))
+		return notHandled(pb.NotHandled_NotLeader, n.leaderHint(role))
 	}
 	return nil
 }
 
-// hint returns the leader's addresses for a reply that redirects the client.
-func (n *clusterNode) hint(s *nodeRole) *pb.LeaderInfo {
-	named, ok := n.namedLeader(s)
+// leaderHint returns the leader's addresses for a reply that redirects the client.
+func (n *clusterNode) leaderHint(role *nodeRole) *pb.LeaderInfo {
+	target, ok := n.redirectTarget(role)
 	if !ok {
 		// A test asked for a redirect without a TCP address. Real servers from 20.6 on send only the HTTP address if
 		// the leader has TCP disabled, so we do the same.
-		return &pb.LeaderInfo{HttpAddress: s.leader.HttpAddress, HttpPort: s.leader.HttpPort}
+		return &pb.LeaderInfo{HttpAddress: role.leader.HttpAddress, HttpPort: role.leader.HttpPort}
 	}
-	return leaderInfo(named)
+	return leaderInfo(target)
 }
 
-// namedLeader returns the node that clients should be redirected to, or false if there is no such node. This is the
+// redirectTarget returns the node that clients should be redirected to, or false if there is no such node. This is the
 // leader, unless a test has chosen another node with RewriteHints.
-func (n *clusterNode) namedLeader(s *nodeRole) (httpapi.Identity, bool) {
-	c, named := n.cluster, s.whom
+func (n *clusterNode) redirectTarget(role *nodeRole) (httpapi.Identity, bool) {
+	c, target := n.cluster, role.leaderID
 	c.mu.Lock()
 	rewrite := c.rewriteHint
 	c.mu.Unlock()
 
 	if rewrite != nil {
-		named = rewrite(n.id, s.whom)
+		target = rewrite(n.id, role.leaderID)
 	}
 
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if !c.exists(named) {
+	if !c.exists(target) {
 		return httpapi.Identity{}, false
 	}
-	return c.slots[named].identity, true
+	return c.slots[target].identity, true
 }
 
 func notHandled(reason pb.NotHandled_NotHandledReason, leader *pb.LeaderInfo) *pb.NotHandled {

@@ -255,9 +255,9 @@ func TestAMajorityIsLost(t *testing.T) {
 	})
 }
 
-// TestALeaderIsCutOff checks that the leader goes on for a while, and that the others elect a new one. When the old
-// leader is back, the events that only it had are lost.
-func TestALeaderIsCutOff(t *testing.T) {
+// TestALeaderIsPartitioned checks that the leader goes on for a while, and that the others elect a new one. When the
+// old leader is back, the events that only it had are lost.
+func TestALeaderIsPartitioned(t *testing.T) {
 	runCluster(t, 3, func(t *testing.T, c *testCluster) {
 		leader, _ := c.roles()
 		l := c.to(leader)

@@ -14,9 +14,9 @@ func (c *Cluster) URL() string {
 	defer c.mu.Unlock()
 
 	var seeds []string
-	for _, p := range c.slots {
-		if p.identity.HTTP.Port != 0 { // a node that never started has no address yet
-			seeds = append(seeds, p.identity.HTTP.String())
+	for _, slot := range c.slots {
+		if slot.identity.HTTP.Port != 0 { // a node that never started has no address yet
+			seeds = append(seeds, slot.identity.HTTP.String())
 		}
 	}
 	return "gossip://" + strings.Join(seeds, ",")

@@ -28,9 +28,9 @@ func (p *peer) pings() {
 	require.Equal(p.t, messages.Pong, p.call(messages.Raw(messages.Ping, nil)).command)
 }
 
-// TestAnUnusedConnectionMakesRoom checks that a connection without a frame ends when there are too many, and that
+// TestAnUnusedConnectionIsEvicted checks that a connection without a frame ends when there are too many, and that
 // health checks have room when all connections are in use.
-func TestAnUnusedConnectionMakesRoom(t *testing.T) {
+func TestAnUnusedConnectionIsEvicted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := run(t, memnet.WithBacklog(maxConnections))
 		unused := n.raw(t)
@@ -61,9 +61,9 @@ func TestAnUnusedConnectionMakesRoom(t *testing.T) {
 	})
 }
 
-// TestAnIdleConnectionMakesRoom checks that a connection without requests ends when there are too many, and not one
+// TestAnIdleConnectionIsEvicted checks that a connection without requests ends when there are too many, and not one
 // that has a subscription or that was used in the last minute.
-func TestAnIdleConnectionMakesRoom(t *testing.T) {
+func TestAnIdleConnectionIsEvicted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := run(t, memnet.WithBacklog(maxConnections))
 		all := make([]*peer, maxConnections)

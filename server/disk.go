@@ -16,20 +16,21 @@ import (
 // ErrLogRemoved reports that the database file was removed, replaced or truncated while the server had it open.
 var ErrLogRemoved = store.ErrRemoved
 
-// reportNew logs a warning if the database file has just been created. Otherwise, a wrong directory or an unmounted
-// disk would look like a server without events.
-func reportNew(to *slog.Logger, log store.Store) {
+// warnIfNewDatabase logs a warning if the database file has just been created. Otherwise, a wrong directory or an
+// unmounted disk would look like a server without events.
+func warnIfNewDatabase(to *slog.Logger, log store.Store) {
 	if d, ok := log.(*store.Disk); ok && d.IsNew() {
 		to.LogAttrs(context.Background(), slog.LevelWarn, "no database found, created a new one", slog.String("path", d.Path()))
 	}
 }
 
-// diskCheck is how often the server checks that its database file still exists. Every commit also checks the file.
-const diskCheck = time.Second
+// diskCheckInterval is how often the server checks that its database file still exists. Every commit also checks the
+// file.
+const diskCheckInterval = time.Second
 
 // watchDisk shuts the server down if its database file is removed, replaced or truncated.
 func (s *Server) watchDisk() {
-	ticker := time.NewTicker(diskCheck)
+	ticker := time.NewTicker(diskCheckInterval)
 	defer ticker.Stop()
 
 	for {
@@ -67,8 +68,8 @@ func (s *Server) saveRemoved() error {
 		return err
 	}
 
-	if path, failed := s.saveCopy(); failed != nil {
-		err = fmt.Errorf("%w; its events are lost unless you have a backup: %w", err, failed)
+	if path, saveErr := s.saveCopy(); saveErr != nil {
+		err = fmt.Errorf("%w; its events are lost unless you have a backup: %w", err, saveErr)
 	} else {
 		err = fmt.Errorf("%w; its events were saved to %s: to keep using them, rename that file to %s", err, path, store.DiskFile)
 	}

@@ -288,7 +288,7 @@ func TestNothingIsAnsweredBeforeItsCommit(t *testing.T) {
 	require.LessOrEqual(t, commits.Load(), int64(4), "100 writes that waited go together, and links behind them")
 }
 
-func TestAServerStartsWithoutRoomForItsEpochRecord(t *testing.T) {
+func TestAServerStartsWithoutDiskSpaceForItsEpochRecord(t *testing.T) {
 	folder := t.TempDir()
 	n := runOn(t, folder)
 	n.peer(t).appended("s", core.ExpectAny, "a")
@@ -359,8 +359,8 @@ func TestADiskThatIsFull(t *testing.T) {
 	require.Equal(t, log, n.everything(t)[:len(log)])
 }
 
-// TestLinksComeWhenThereIsRoom checks that the projections try again.
-func TestLinksComeWhenThereIsRoom(t *testing.T) {
+// TestLinksComeWhenThereIsDiskSpace checks that the projections try again.
+func TestLinksComeWhenThereIsDiskSpace(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n, c := runCommitting(t, t.TempDir())
 		p := n.peer(t)

@@ -93,7 +93,7 @@ func TestANewGroupKeepsTheSyntaxOfDotNetWhenItIsLoaded(t *testing.T) {
 }
 
 // One lock guards all groups, so a group with a slow pattern gives it back after each turn.
-func TestAGroupWithSlowMatchesLosesNothingBetweenItsTurns(t *testing.T) {
+func TestAGroupWithSlowMatchesLosesNothingWhenItYields(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := speaking(t, Dialect41())
 		n.peer(t).ofTypes(slowType, slowType, slowType)

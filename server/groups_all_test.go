@@ -9,7 +9,7 @@ import (
 	"github.com/goeventstore/eventstore/server/internal/groupservice"
 )
 
-func TestTCPAndHTTPRefuseAGroupOnAllThatExists(t *testing.T) {
+func TestTCPAndHTTPRejectAGroupOnAllThatExists(t *testing.T) {
 	for _, dialect := range []Dialect{Dialect41(), Dialect2110()} {
 		n := speaking(t, dialect)
 		refusals := func() []groupAnswer {

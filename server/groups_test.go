@@ -235,7 +235,7 @@ func TestGroupIsRecreated(t *testing.T) {
 	}
 }
 
-func TestGroupRefusals(t *testing.T) {
+func TestGroupRejections(t *testing.T) {
 	n := run(t)
 	settings := usualGroup("s")
 	settings.LiveBuffer = -1

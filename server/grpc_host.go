@@ -20,7 +20,7 @@ func (h *grpcHost) Role() (quorum.State, *grpcapi.Address) {
 		return role.state, nil
 	}
 
-	leader, ok := h.cluster.namedLeader(role)
+	leader, ok := h.cluster.redirectTarget(role)
 	if !ok {
 		return role.state, nil
 	}
@@ -33,7 +33,7 @@ func grpcAddress(node httpapi.Identity) *grpcapi.Address {
 }
 
 // ShutDown implements grpcapi.Host.
-func (h *grpcHost) ShutDown() (rest func()) { return (*Server)(h).shutDown() }
+func (h *grpcHost) ShutDown() (finish func()) { return (*Server)(h).shutDown() }
 
 // InCluster implements grpcapi.Host.
 func (h *grpcHost) InCluster() bool { return h.cluster != nil }

@@ -65,7 +65,7 @@ func TestHTTP2IsPreferredOverTLS(t *testing.T) {
 	require.Equal(t, http.StatusOK, both.ask(t, "POST /admin/shutdown").status)
 }
 
-func TestHTTP2RefusalHasItsReasonInTheBody(t *testing.T) {
+func TestHTTP2RejectionHasItsReasonInTheBody(t *testing.T) {
 	const id = "0b8f1c3e-5a52-4a0e-9d55-6f0c2f7a1b01"
 	for name, dialect := range map[string]Dialect{"5.0": Dialect50(), "20.10": Dialect20(), "26.1": Dialect261()} {
 		t.Run(name, func(t *testing.T) {

@@ -28,7 +28,7 @@ func (h *httpHost) LeaderGroups() *groupservice.Service {
 	if h.State() == quorum.Master {
 		return h.groups
 	}
-	leader, err := h.cluster.cluster.node(h.cluster.role.Load().whom)
+	leader, err := h.cluster.cluster.node(h.cluster.role.Load().leaderID)
 	if err != nil {
 		return nil
 	}
@@ -45,7 +45,7 @@ func (h *httpHost) Connections() []httpapi.Connection {
 }
 
 // ShutDown implements httpapi.Host.
-func (h *httpHost) ShutDown() (rest func()) { return (*Server)(h).shutDown() }
+func (h *httpHost) ShutDown() (finish func()) { return (*Server)(h).shutDown() }
 
 // Members implements httpapi.Host.
 func (h *httpHost) Members() []httpapi.KnownMember {
@@ -63,7 +63,7 @@ func (h *httpHost) RewriteGossip(document []byte) []byte {
 
 	c := h.cluster.cluster
 	c.mu.Lock()
-	rewrite := c.rewrite
+	rewrite := c.rewriteGossip
 	c.mu.Unlock()
 
 	if rewrite == nil {

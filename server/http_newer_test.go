@@ -28,9 +28,9 @@ func newerServer(t *testing.T, d Dialect, change func(*Config)) *node {
 	return &node{Server: s, network: network}
 }
 
-// TestNewerRightsOverHTTP checks who may use the routes of newer versions. The recordings have most of them, but not
-// for each kind of user. Wrong parameters are refused after the permissions are checked.
-func TestNewerRightsOverHTTP(t *testing.T) {
+// TestNewerPermissionsOverHTTP checks who may use the routes of newer versions. The recordings have most of them, but
+// not for each kind of user. Wrong parameters are refused after the permissions are checked.
+func TestNewerPermissionsOverHTTP(t *testing.T) {
 	const (
 		no   = http.StatusUnauthorized
 		good = http.StatusOK

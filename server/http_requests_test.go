@@ -85,9 +85,9 @@ func TestPostedJSONIsUTF8(t *testing.T) {
 	require.Equal(t, "{}", string(n.asked(t, http.MethodGet, "/streams/s/3", "", "", "Accept", mediaJSON).body))
 }
 
-// TestRefusedPostsGetTheirReply sends large bodies to a server that refuses them for all kinds of reasons. If it closed
-// the connection before it had read them, many clients would get a reset instead of the reply.
-func TestRefusedPostsGetTheirReply(t *testing.T) {
+// TestRejectedPostsGetTheirReply sends large bodies to a server that rejects them for all kinds of reasons. If it
+// closed the connection before it had read them, many clients would get a reset instead of the reply.
+func TestRejectedPostsGetTheirReply(t *testing.T) {
 	s, err := Start(Config{})
 	require.NoError(t, err)
 	defer func() { require.NoError(t, s.Close()) }()

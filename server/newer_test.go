@@ -37,9 +37,9 @@ func (p *peer) together(stream string, n int, credentials ...string) (results []
 	return results
 }
 
-// TestWritesChangePlaces checks that of two writes that are in flight together the later one is processed first, but
+// TestWritesAreReordered checks that of two writes that are in flight together the later one is processed first, but
 // not those of administrators and those in older dialects. A single write waits a millisecond for another one.
-func TestWritesChangePlaces(t *testing.T) {
+func TestWritesAreReordered(t *testing.T) {
 	const success, wrong = messages.Success, messages.WrongExpectedVersion
 	for _, g := range []core.Generation{core.Generation50, core.Generation20, core.Generation2310} {
 		synctest.Test(t, func(t *testing.T) {
@@ -108,8 +108,9 @@ func TestTheLastWriteOfAConnection(t *testing.T) {
 	})
 }
 
-// TestRightsComeBeforeTheState checks that a server that is shutting down refuses a request without a permission as usual.
-func TestRightsComeBeforeTheState(t *testing.T) {
+// TestPermissionsComeBeforeTheState checks that a server that is shutting down rejects a request without a permission
+// as usual.
+func TestPermissionsComeBeforeTheState(t *testing.T) {
 	text := proto.String
 	requests := map[string]messages.Request{
 		"write":       &messages.Append{Stream: "$s", Expected: core.ExpectAny, Events: events("a")},

@@ -29,7 +29,7 @@ func (m *memberPeer) refusesAllReads() {
 	require.Equal(m.t, messages.Pong, m.call(messages.Raw(messages.Ping, nil)).command)
 }
 
-func TestAServerThatShutsDownRefusesAcks(t *testing.T) {
+func TestAServerThatShutsDownRejectsAcks(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := run(t)
 		n.group(t, usualGroup("s"))

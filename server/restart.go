@@ -24,7 +24,7 @@ func (s *Server) Restart() (*Server, error) {
 		if log, err = core.OpenStore(cfg.DB); err != nil {
 			return nil, fmt.Errorf("open database: %w", err)
 		}
-		reportNew(cfg.Logger, log)
+		warnIfNewDatabase(cfg.Logger, log)
 	}
 
 	next, err := start(&cfg, log, s.core.Now)

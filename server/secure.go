@@ -57,7 +57,7 @@ func listenHTTP(cfg *Config) (l net.Listener, url string, err error) {
 
 	address := dialable(l.Addr().String())
 	if cfg.TLS != nil {
-		l = &webListener{Listener: l, tls: withBothProtocols(cfg.TLS), plainToo: !cfg.Dialect.TLS}
+		l = &webListener{Listener: l, tls: withBothProtocols(cfg.TLS), allowPlaintext: !cfg.Dialect.TLS}
 	}
 
 	if cfg.Dialect.TLS {
@@ -90,8 +90,8 @@ func withBothProtocols(cfg *tls.Config) *tls.Config {
 // connections, so it detects HTTP/2 from their first bytes.
 type webListener struct {
 	net.Listener
-	tls      *tls.Config
-	plainToo bool // also accept connections without TLS
+	tls            *tls.Config
+	allowPlaintext bool // also accept connections without TLS
 }
 
 // Accept implements net.Listener.
@@ -118,7 +118,7 @@ func (c *webConn) Read(b []byte) (int, error) {
 		if err != nil {
 			return 0, err
 		}
-		if c.inner = nc; isTLS || !c.listener.plainToo {
+		if c.inner = nc; isTLS || !c.listener.allowPlaintext {
 			c.inner = secure.Server(c.inner, c.listener.tls)
 		}
 	}

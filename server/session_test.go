@@ -71,9 +71,9 @@ func TestFaultsThatCloseTheConnection(t *testing.T) {
 	}
 }
 
-// TestASlowReaderIsCut checks that a client that asks for pages and does not read them is disconnected, even in the
-// middle of a frame, and that others do not notice.
-func TestASlowReaderIsCut(t *testing.T) {
+// TestASlowReaderIsDisconnected checks that a client that asks for pages and does not read them is disconnected, even
+// in the middle of a frame, and that others do not notice.
+func TestASlowReaderIsDisconnected(t *testing.T) {
 	n := run(t)
 	w := n.peer(t)
 	for range 4 {

@@ -17,7 +17,7 @@ const (
 //
 // The caller must send its reply and then call the returned function. That function drops all subscriptions and
 // schedules the server to close a moment later, without waiting for it.
-func (s *Server) shutDown() (rest func()) {
+func (s *Server) shutDown() (finish func()) {
 	if !s.core.StopServing() {
 		return func() {}
 	}

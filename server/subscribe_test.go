@@ -47,9 +47,9 @@ func TestNoEventIsLostBehindTheConfirmation(t *testing.T) {
 	<-stopped
 }
 
-// TestASlowSubscriberIsNotCut checks that a subscriber that does not read stays connected, however much is written, and
-// gets all events in order when it reads again.
-func TestASlowSubscriberIsNotCut(t *testing.T) {
+// TestASlowSubscriberIsNotDisconnected checks that a subscriber that does not read stays connected, however much is
+// written, and gets all events in order when it reads again.
+func TestASlowSubscriberIsNotDisconnected(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const count, size = 2000, 16 << 10 // three times as much as replies may have pending
 		n := run(t)

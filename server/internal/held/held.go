@@ -12,8 +12,8 @@ const (
 	Limit        = 256 << 20              // total bytes for all large requests and replies
 	Block        = 64 << 10               // bytes to transfer within IdleAfter; smaller messages do not count
 	IdleAfter    = time.Second            // a client that stalls this long is aborted if others need its memory
-	roomDeadline = 10 * time.Second       // how long a large transfer waits for free memory
-	roomInterval = 100 * time.Millisecond // how often a waiting transfer checks for free memory
+	waitTimeout  = 10 * time.Second       // how long a large transfer waits for free memory
+	pollInterval = 100 * time.Millisecond // how often a waiting transfer checks for free memory
 )
 
 // Memory is a budget for the request bodies and replies that the server holds in memory.
@@ -29,16 +29,16 @@ func New(limit int64) *Memory { return &Memory{limit: limit} }
 
 // Transfer is the memory reservation for one request body or reply.
 type Transfer struct {
-	memory   *Memory
-	size     int64
-	progress time.Time // when the transfer began, or the client last sent or read a block
-	cut      func()    // aborts the transfer; nil if the server is not waiting for the client
+	memory       *Memory
+	size         int64
+	lastProgress time.Time // when the transfer began, or the client last sent or read a block
+	abort        func()    // aborts the transfer; nil if the server is not waiting for the client
 }
 
 // Begin reserves size bytes for a transfer, and returns false if there is not enough memory. To free memory, it aborts
 // transfers whose clients are idle, longest idle first. A transfer may exceed the limit if it is the only one. The cut
 // function aborts the new transfer, and is never called after End.
-func (m *Memory) Begin(size int64, cut func()) (*Transfer, bool) {
+func (m *Memory) Begin(size int64, abort func()) (*Transfer, bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 
@@ -46,7 +46,7 @@ func (m *Memory) Begin(size int64, cut func()) (*Transfer, bool) {
 	for m.held > 0 && m.held+size > m.limit {
 		var idlest *Transfer
 		for _, t := range m.transfers {
-			if t.cut != nil && now.Sub(t.progress) >= IdleAfter && (idlest == nil || t.progress.Before(idlest.progress)) {
+			if t.abort != nil && now.Sub(t.lastProgress) >= IdleAfter && (idlest == nil || t.lastProgress.Before(idlest.lastProgress)) {
 				idlest = t
 			}
 		}
@@ -54,11 +54,11 @@ func (m *Memory) Begin(size int64, cut func()) (*Transfer, bool) {
 			return nil, false
 		}
 
-		idlest.cut()
+		idlest.abort()
 		m.remove(idlest)
 	}
 
-	t := &Transfer{memory: m, size: size, progress: now, cut: cut}
+	t := &Transfer{memory: m, size: size, lastProgress: now, abort: abort}
 	m.held += size
 	m.transfers = append(m.transfers, t)
 	return t, true
@@ -76,14 +76,14 @@ func (m *Memory) remove(t *Transfer) {
 func (t *Transfer) Advance() {
 	t.memory.mu.Lock()
 	defer t.memory.mu.Unlock()
-	t.progress = time.Now()
+	t.lastProgress = time.Now()
 }
 
 // Received marks a request body as complete, so that it can no longer be aborted. Its memory stays reserved until End.
 func (t *Transfer) Received() {
 	t.memory.mu.Lock()
 	defer t.memory.mu.Unlock()
-	t.cut = nil
+	t.abort = nil
 }
 
 // End releases the reserved memory. It does nothing if t is nil.
@@ -97,17 +97,17 @@ func (t *Transfer) End() {
 
 // BeginWithin reserves memory for a transfer, and waits if there is not enough. It returns false after 10 seconds, or
 // when the given channel is closed because the client has disconnected.
-func (m *Memory) BeginWithin(gone <-chan struct{}, size int64, cut func()) (*Transfer, bool) {
-	tick := time.NewTicker(roomInterval)
+func (m *Memory) BeginWithin(disconnected <-chan struct{}, size int64, abort func()) (*Transfer, bool) {
+	tick := time.NewTicker(pollInterval)
 	defer tick.Stop()
 
-	for begun := time.Now(); time.Since(begun) < roomDeadline; {
-		if t, ok := m.Begin(size, cut); ok {
+	for start := time.Now(); time.Since(start) < waitTimeout; {
+		if t, ok := m.Begin(size, abort); ok {
 			return t, true
 		}
 		select {
 		case <-tick.C:
-		case <-gone:
+		case <-disconnected:
 			return nil, false
 		}
 	}

@@ -8,13 +8,13 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// TestTransfersShareTheMemory checks which transfers end to make room for another one.
+// TestTransfersShareTheMemory checks which transfers are aborted to free memory for another one.
 func TestTransfersShareTheMemory(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := New(100)
-		var cut []string
+		var aborted []string
 		begin := func(name string, size int64) *Transfer {
-			got, ok := m.Begin(size, func() { cut = append(cut, name) })
+			got, ok := m.Begin(size, func() { aborted = append(aborted, name) })
 			require.Equal(t, ok, got != nil)
 			return got
 		}
@@ -28,13 +28,13 @@ func TestTransfersShareTheMemory(t *testing.T) {
 		a.Advance()
 		b.Received()
 		require.NotNil(t, begin("d", 30))
-		require.Equal(t, []string{"c"}, cut)
+		require.Equal(t, []string{"c"}, aborted)
 		require.Nil(t, begin("", 30))
 		c.End() // its memory is free already
 		require.EqualValues(t, 90, m.held)
 		time.Sleep(IdleAfter)
 		require.NotNil(t, begin("e", 60))
-		require.ElementsMatch(t, []string{"c", "a", "d"}, cut)
+		require.ElementsMatch(t, []string{"c", "a", "d"}, aborted)
 		b.End()
 		(*Transfer)(nil).End()
 		require.EqualValues(t, 60, m.held)

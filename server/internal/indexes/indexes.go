@@ -61,7 +61,7 @@ func (s *Set) Hold() (release func()) { return s.holds.Add(s.log) }
 // Last returns the commit position of the last event in any index, or -1 if the indexes are empty.
 func (s *Set) Last(ctx context.Context) (commit int64, err error) {
 	commit = -1
-	err = s.look(ctx, allName, func(l *list) {
+	err = s.withIndex(ctx, allName, func(l *list) {
 		if n := len(l.positions); n > 0 {
 			commit = l.positions[n-1].Commit
 		}
@@ -75,30 +75,30 @@ func (s *Set) Last(ctx context.Context) (commit int64, err error) {
 // Like a real server, Page selects the entries in log order and then sorts them by prepare position. The two orders
 // differ only for events that were written in transactions.
 func (s *Set) Page(ctx context.Context, name string, prepare int64, backward bool, limit int) (page []store.Position, err error) {
-	err = s.look(ctx, name, func(l *list) {
+	err = s.withIndex(ctx, name, func(l *list) {
 		if backward {
 			page = l.backward(prepare, limit)
 		} else {
-			page = s.skip(l, l.forward(prepare, limit), limit)
+			page = s.applySkipBug(l, l.forward(prepare, limit), limit)
 		}
 	})
 	return page, err
 }
 
-// fileBatch is how many index entries a real server buffers in memory before it flushes them to its index file. It also
-// flushes them when it stops.
-const fileBatch = 50_000
+// flushThreshold is how many index entries a real server buffers in memory before it flushes them to its index file. It
+// also flushes them when it stops.
+const flushThreshold = 50_000
 
-// skip applies the paging bug of KurrentDB 26.0 to a correct forward page, if that bug is enabled. The caller must hold
-// s.mu.
-func (s *Set) skip(l *list, page []store.Position, limit int) []store.Position {
+// applySkipBug applies the paging bug of KurrentDB 26.0 to a correct forward page, if that bug is enabled. The caller
+// must hold s.mu.
+func (s *Set) applySkipBug(l *list, page []store.Position, limit int) []store.Position {
 	if !s.SkipsLike260 || len(page) < limit {
 		return page
 	}
 
 	// Work out which entries a real server would not have flushed to its index file yet.
 	added := s.all.from(func(p store.Position) bool { return p.Commit > s.startedAt })
-	inMemory := added[len(added)/fileBatch*fileBatch:]
+	inMemory := added[len(added)/flushThreshold*flushThreshold:]
 	if len(inMemory) == 0 || page[limit-1].Prepare >= inMemory[0].Prepare {
 		return page
 	}
@@ -109,12 +109,12 @@ func (s *Set) skip(l *list, page []store.Position, limit int) []store.Position {
 
 // After returns up to limit positions from the named index that come after p, in log order.
 func (s *Set) After(ctx context.Context, name string, p store.Position, limit int) (page []store.Position, err error) {
-	err = s.look(ctx, name, func(l *list) { page = l.after(p, limit) })
+	err = s.withIndex(ctx, name, func(l *list) { page = l.after(p, limit) })
 	return page, err
 }
 
-// look brings the indexes up to date with the log, and then calls f with the named index while holding the lock.
-func (s *Set) look(ctx context.Context, name string, f func(*list)) error {
+// withIndex brings the indexes up to date with the log, and then calls f with the named index while holding the lock.
+func (s *Set) withIndex(ctx context.Context, name string, f func(*list)) error {
 	at := s.log.Tip().Commit
 	for {
 		s.mu.Lock()
@@ -133,8 +133,8 @@ func (s *Set) look(ctx context.Context, name string, f func(*list)) error {
 	}
 }
 
-// maxStep is the most log records that are indexed in one batch. It limits how long the lock is held.
-const maxStep = 4096
+// maxBatch is the most log records that are indexed in one batch. It limits how long the lock is held.
+const maxBatch = 4096
 
 // extend indexes the next batch of log records, and reports whether the indexes have reached the commit position at.
 // Events that Hold keeps back do not count. The caller must hold s.mu.
@@ -150,7 +150,7 @@ func (s *Set) extend(at int64) (done bool, err error) {
 		return true, nil
 	}
 
-	left := maxStep
+	left := maxBatch
 	err = s.log.Log(s.next, at, func(r *store.Record) bool {
 		if r.Commit > at { // after a scavenge, the store can return records beyond the requested limit
 			return false
@@ -205,20 +205,20 @@ const maxGap = 8
 // If yield returns false, Walk stops and returns the remaining positions, starting with the event that yield rejected.
 func (s *Set) Walk(page []store.Position, backward bool, yield func(*store.Record) bool) (rest []store.Position, err error) {
 	at := s.log.Tip().Commit
-	refused, gap := false, 0
+	rejected, gap := false, 0
 	visit := func(r *store.Record) bool {
 		if r.Position() != page[0] {
 			gap++
 			return gap < maxGap
 		}
-		if refused = !yield(r); refused {
+		if rejected = !yield(r); rejected {
 			return false
 		}
 		page, gap = page[1:], 0
 		return len(page) > 0
 	}
 
-	for len(page) > 0 && !refused && err == nil {
+	for len(page) > 0 && !rejected && err == nil {
 		left := len(page)
 		if gap = 0; backward {
 			err = s.log.LogBackward(page[0].Next(), at, visit)
@@ -227,7 +227,7 @@ func (s *Set) Walk(page []store.Position, backward bool, yield func(*store.Recor
 		}
 
 		// If the scan did not find the next event, a scavenge has removed it.
-		if len(page) == left && !refused && err == nil {
+		if len(page) == left && !rejected && err == nil {
 			page = page[1:]
 		}
 	}

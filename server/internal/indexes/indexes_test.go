@@ -108,7 +108,7 @@ func TestBuildingGoesOnWhereItWasInterrupted(t *testing.T) {
 	cancel()
 	_, err := s.Last(ended)
 	require.ErrorIs(t, err, context.Canceled)
-	require.Equal(t, maxStep, log.records)
+	require.Equal(t, maxBatch, log.records)
 
 	log.err = errors.New("broken")
 	_, err = s.Last(t.Context())

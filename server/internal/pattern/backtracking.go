@@ -60,9 +60,9 @@ func (b *backtracking) match(text string) (found bool, steps int, err error) {
 	}
 
 	b.engine.MatchTimeout = maxTime
-	begun := time.Now()
+	start := time.Now()
 	found, err = b.engine.MatchRunes(chars)
-	return found, int(min(time.Since(begun)/stepTime, maxSteps)), err
+	return found, int(min(time.Since(start)/stepTime, maxSteps)), err
 }
 
 // inBubble reports whether the caller is running in a testing/synctest bubble. It relies on time.Now returning no

@@ -23,7 +23,7 @@ type Pattern struct {
 	source       string
 	linear       *dotnet.Regexp // the pattern translated to Go's syntax; nil if that is not possible
 	backtracking *backtracking  // the fallback engine, compiled only when it is needed
-	ofGo         *regexp.Regexp // set only if the pattern was written in Go's syntax
+	goRegexp     *regexp.Regexp // set only if the pattern was written in Go's syntax
 }
 
 // Compile compiles a pattern that is written in .NET syntax.
@@ -41,24 +41,24 @@ func Compile(pattern string) (p *Pattern, err error) {
 
 // CompileGo compiles a pattern that is written in Go's syntax. Its matches take linear time and have no time limit.
 func CompileGo(pattern string) (*Pattern, error) {
-	ofGo, err := regexp.Compile(pattern)
+	re, err := regexp.Compile(pattern)
 	if err != nil {
 		return nil, err
 	}
-	return &Pattern{ofGo: ofGo}, nil
+	return &Pattern{goRegexp: re}, nil
 }
 
-// fewSteps is how many steps of a linear-time match are not counted as its cost. They take only microseconds.
-const fewSteps = 4096
+// uncountedSteps is how many steps of a linear-time match are not counted as its cost. They take only microseconds.
+const uncountedSteps = 4096
 
 // Match reports whether text contains a match, and estimates how many steps the search took. The only possible error is
 // ErrLimit.
 func (p *Pattern) Match(text string) (found bool, steps int, err error) {
 	switch {
-	case p.ofGo != nil:
-		return p.ofGo.MatchString(text), 0, nil
+	case p.goRegexp != nil:
+		return p.goRegexp.MatchString(text), 0, nil
 	case p.linear != nil && len(text) <= maxSteps/p.linear.Size():
-		return p.linear.MatchString(text), max(0, len(text)*p.linear.Size()-fewSteps), nil
+		return p.linear.MatchString(text), max(0, len(text)*p.linear.Size()-uncountedSteps), nil
 	case p.backtracking == nil: // the text is too long for Go's regexp, which has no time limit
 		p.backtracking, err = compileBacktracking(p.source)
 		if err != nil {

@@ -68,7 +68,7 @@ func TestPatternsMatchAsInDotNet(t *testing.T) {
 	}
 }
 
-func TestWhatDotNetRefusesIsRefused(t *testing.T) {
+func TestWhatDotNetRejectsIsRejected(t *testing.T) {
 	for _, pattern := range []string{
 		`(`, `)`, `[a`, `a**`, `a*+`, `*`, `a{2,1}`, `[b-a]`, `\`, `\8`, `\1`, `\k<n>`, `\<n>`, `(?=`, `a(?`, `\x6`, `[a-\w]`, "\xff",
 		`(?P<n>a)`, `\Qa\E`, `\pL`, `\p{Greek}`, `\x{61}`, `(?U)a`, `\_`,

@@ -28,19 +28,19 @@ func TestPasswordsAreHashedOnce(t *testing.T) {
 	u := openUsers(t)
 	a, err := u.account("admin")
 	require.NoError(t, err)
-	require.False(t, u.check(a, "wrong"))
+	require.False(t, u.checkPassword(a, "wrong"))
 	require.NotNil(t, a.wrong.Load())
 	require.Nil(t, a.right.Load())
 	a.data.Hash = hashOf("wrong", make([]byte, saltSize)) // hashing it again would give another result
 	a.data.Salt = "AAAAAAAAAAAAAAAAAAAAAA=="
-	require.False(t, u.check(a, "wrong"), "remembered")
+	require.False(t, u.checkPassword(a, "wrong"), "remembered")
 
 	a, err = u.account("ops")
 	require.NoError(t, err)
-	require.True(t, u.check(a, "changeit"))
+	require.True(t, u.checkPassword(a, "changeit"))
 	a.data.Hash = ""
-	require.True(t, u.check(a, "changeit"), "remembered")
-	require.False(t, u.check(a, "wrong"))
+	require.True(t, u.checkPassword(a, "changeit"), "remembered")
+	require.False(t, u.checkPassword(a, "wrong"))
 	require.Nil(t, a.wrong.Load(), "not hashed")
 	again, err := u.account("ops")
 	require.NoError(t, err)

@@ -60,29 +60,29 @@ const (
 // builtInUsers returns the users that every new database starts with. The result is cached because hashing their
 // passwords is slow and tests start many servers.
 var builtInUsers = sync.OnceValue(func() []storedUser {
-	made := []storedUser{
+	builtIn := []storedUser{
 		{LoginName: AdminLogin, FullName: "Event Store Administrator", Groups: []string{access.RoleAdmins}},
 		{LoginName: "ops", FullName: "Event Store Operations", Groups: []string{access.RoleOps}},
 	}
-	for i := range made {
-		made[i].setPassword(FirstPassword)
+	for i := range builtIn {
+		builtIn[i].setPassword(FirstPassword)
 	}
-	return made
+	return builtIn
 })
 
 // FirstEvents returns the events that create the built-in users in a new log, in the order that a real server uses.
 func FirstEvents() []core.FirstEvent {
-	made := builtInUsers()
+	builtIn := builtInUsers()
 	var all []core.FirstEvent
 
-	for i := range made {
-		all = append(all, core.FirstEvent{Stream: store.MetastreamPrefix + userPrefix + made[i].LoginName, Number: 0, Event: core.JSONEvent(core.TypeMetadata, []byte(userMetadata))})
+	for i := range builtIn {
+		all = append(all, core.FirstEvent{Stream: store.MetastreamPrefix + userPrefix + builtIn[i].LoginName, Number: 0, Event: core.JSONEvent(core.TypeMetadata, []byte(userMetadata))})
 	}
-	for i := range made {
-		all = append(all, core.FirstEvent{Stream: userPrefix + made[i].LoginName, Number: 0, Event: core.JSONEvent(typeUserCreated, made[i].encode())})
+	for i := range builtIn {
+		all = append(all, core.FirstEvent{Stream: userPrefix + builtIn[i].LoginName, Number: 0, Event: core.JSONEvent(typeUserCreated, builtIn[i].encode())})
 	}
-	for i := range made {
-		all = append(all, core.FirstEvent{Stream: usersStream, Number: int64(i), Event: messages.NewEvent{Type: typeUser, Data: []byte(made[i].LoginName)}})
+	for i := range builtIn {
+		all = append(all, core.FirstEvent{Stream: usersStream, Number: int64(i), Event: messages.NewEvent{Type: typeUser, Data: []byte(builtIn[i].LoginName)}})
 	}
 	return all
 }
@@ -274,13 +274,13 @@ func (u *Service) userData(login string) (storedUser, *store.Record, Result) {
 
 // change reads a user's data, lets the callback modify it, and writes it back. The callback returns false to deny the
 // request. If notify is set, change first writes a password change notification.
-func (u *Service) change(login string, notify bool, change func(*storedUser) bool) Result {
+func (u *Service) change(login string, notify bool, modify func(*storedUser) bool) Result {
 	data, event, result := u.userData(login)
 	if result != Success {
 		return result
 	}
 
-	if !change(&data) {
+	if !modify(&data) {
 		return Unauthorized
 	}
 

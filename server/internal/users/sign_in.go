@@ -81,8 +81,8 @@ type account struct {
 
 // Service checks passwords and manages users. It caches each account until the user's stream gets a newer event.
 type Service struct {
-	node      *core.Node
-	everybody *access.User // if authorization is disabled, the user that all requests run as; otherwise nil
+	node       *core.Node
+	noAuthUser *access.User // if authorization is disabled, the user that all requests run as; otherwise nil
 
 	// changes is incremented whenever a user is modified, so that connections know when to check credentials again.
 	changes atomic.Uint64
@@ -109,8 +109,8 @@ var (
 // SignIn returns the user with this login and password. Passwords are compared in constant time. Any error other than
 // ErrUnauthorized and ErrOtherLogin comes from reading the store.
 func (u *Service) SignIn(login, password string) (*access.User, error) {
-	if u.everybody != nil {
-		return u.everybody, nil
+	if u.noAuthUser != nil {
+		return u.noAuthUser, nil
 	}
 
 	a, err := u.account(login)
@@ -119,19 +119,19 @@ func (u *Service) SignIn(login, password string) (*access.User, error) {
 		return nil, err
 	case a.data.LoginName != login:
 		return nil, ErrOtherLogin
-	case a.data.Disabled || !u.check(a, password):
+	case a.data.Disabled || !u.checkPassword(a, password):
 		return nil, ErrUnauthorized
 	}
 	return a.user, nil
 }
 
 // Anonymous returns the user of a request without credentials. It is nil unless authorization is disabled.
-func (u *Service) Anonymous() *access.User { return u.everybody }
+func (u *Service) Anonymous() *access.User { return u.noAuthUser }
 
-// SwitchRightsOff disables authorization, so that every request runs as admin regardless of its credentials. Call it
+// DisableAuthorization makes every request run as admin regardless of its credentials. Call it
 // before the service is used.
-func (u *Service) SwitchRightsOff() {
-	u.everybody = &access.User{Login: "system", Roles: []string{access.RoleAdmins}}
+func (u *Service) DisableAuthorization() {
+	u.noAuthUser = &access.User{Login: "system", Roles: []string{access.RoleAdmins}}
 }
 
 // account returns the current account for a login, from the cache if the user has not changed.
@@ -158,7 +158,7 @@ func (u *Service) account(login string) (*account, error) {
 	a = &account{number: event.Number, data: data, user: &access.User{
 		Login: login, Roles: append(slices.Clone(data.Groups), login), ExactCase: u.node.Dialect.Generation >= core.Generation20,
 	}}
-	u.remember(login, a)
+	u.cacheAccount(login, a)
 	return a, nil
 }
 
@@ -170,7 +170,7 @@ func parseUser(event *store.Record) (data storedUser, ok bool) {
 	return *d, true
 }
 
-func (u *Service) remember(login string, a *account) {
+func (u *Service) cacheAccount(login string, a *account) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	if u.byLogin == nil || len(u.byLogin) >= maxAccounts {
@@ -179,10 +179,10 @@ func (u *Service) remember(login string, a *account) {
 	u.byLogin[strings.Clone(login)] = a
 }
 
-// check reports whether password is correct for the account. It caches the result, because hashing is slow.
-func (u *Service) check(a *account, password string) bool {
+// checkPassword reports whether password is correct for the account. It caches the result, because hashing is slow.
+func (u *Service) checkPassword(a *account, password string) bool {
 	given := sha256.Sum256([]byte(password))
-	if good, known := a.checkRemembered(&given); known {
+	if good, known := a.checkCached(&given); known {
 		return good
 	}
 
@@ -190,7 +190,7 @@ func (u *Service) check(a *account, password string) bool {
 	defer u.hashing.Unlock()
 
 	// Another goroutine may have cached the result while we waited for the lock.
-	if good, known := a.checkRemembered(&given); known {
+	if good, known := a.checkCached(&given); known {
 		return good
 	}
 
@@ -210,9 +210,9 @@ func (u *Service) verify(d *storedUser, password string) bool {
 	return d.verify(password)
 }
 
-// checkRemembered tries to check a password from its digest and the cached results of earlier checks. If known is
+// checkCached tries to check a password from its digest and the cached results of earlier checks. If known is
 // false, the cache has no answer and the caller must hash the password.
-func (a *account) checkRemembered(given *[sha256.Size]byte) (good, known bool) {
+func (a *account) checkCached(given *[sha256.Size]byte) (good, known bool) {
 	if right := a.right.Load(); right != nil {
 		return subtle.ConstantTimeCompare(right[:], given[:]) == 1, true
 	}

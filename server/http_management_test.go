@@ -278,8 +278,8 @@ type stayingHost struct {
 
 func (h *stayingHost) ShutDown() (rest func()) { return func() { h.shutdowns++ } }
 
-// TestRightsOverHTTP checks who may manage the server and the users.
-func TestRightsOverHTTP(t *testing.T) {
+// TestPermissionsOverHTTP checks who may manage the server and the users.
+func TestPermissionsOverHTTP(t *testing.T) {
 	n := run(t)
 	host := &stayingHost{Host: (*httpHost)(n.Server)}
 	side := httpapi.New(&httpapi.Config{
