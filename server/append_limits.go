@@ -16,7 +16,8 @@ const (
 // applyAppendLimits validates the configured size limits for appends and events, as a real server does at startup, and
 // stores them in rules.
 func (cfg *Config) applyAppendLimits(rules *core.Rules) error {
-	size, event, largest := cfg.MaxAppendSize, cfg.MaxAppendEventSize, core.MaxEventSize
+	size, event := cfg.MaxAppendSize, cfg.MaxAppendEventSize
+	largest := core.MaxEventSize
 	if rules.Kurrent {
 		largest = largestAppend
 	}
@@ -33,6 +34,7 @@ func (cfg *Config) applyAppendLimits(rules *core.Rules) error {
 		event = size
 	}
 
-	rules.MaxAppendSize, rules.MaxAppendEventSize = size, event
+	rules.MaxAppendSize = size
+	rules.MaxAppendEventSize = event
 	return nil
 }

@@ -64,9 +64,12 @@ type backupWriter struct {
 
 // Write implements io.Writer.
 func (w *backupWriter) Write(b []byte) (n int, err error) {
-	if err = w.stopReason(); err == nil {
-		n, err = w.to.Write(b)
+	if err = w.stopReason(); err != nil {
+		w.lastErr = err
+		return 0, err
 	}
+
+	n, err = w.to.Write(b)
 	w.lastErr = err
 	return n, err
 }

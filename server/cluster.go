@@ -84,8 +84,13 @@ func StartCluster(nodes int, cfg Config) (*Cluster, error) {
 	cfg, now := cfg.withDefaults()
 	cfg.Now = now
 	c := &Cluster{
-		cfg: cfg, log: cfg.Logger, wake: make(chan struct{}, 1), stop: make(chan struct{}),
-		electing: make(chan struct{}, 1), toNotify: make(map[int]bool), changedCh: make(chan struct{}),
+		cfg:       cfg,
+		log:       cfg.Logger,
+		wake:      make(chan struct{}, 1),
+		stop:      make(chan struct{}),
+		electing:  make(chan struct{}, 1),
+		toNotify:  make(map[int]bool),
+		changedCh: make(chan struct{}),
 	}
 
 	id := uuid.New()
@@ -252,17 +257,20 @@ func (c *Cluster) unlock() {
 // notifyNodes updates the role of each node whose state has changed, and wakes the node. The caller must hold the
 // cluster's lock.
 func (c *Cluster) notifyNodes() {
-	if len(c.toNotify) > 0 {
-		for id := range c.toNotify {
-			if n := c.slots[id].node; n != nil {
-				n.updateRole()
-				n.Wake()
-			}
-		}
-		clear(c.toNotify)
-		close(c.changedCh)
-		c.changedCh = make(chan struct{})
+	if len(c.toNotify) == 0 {
+		return
 	}
+
+	for id := range c.toNotify {
+		if n := c.slots[id].node; n != nil {
+			n.updateRole()
+			n.Wake()
+		}
+	}
+	clear(c.toNotify)
+
+	close(c.changedCh)
+	c.changedCh = make(chan struct{})
 }
 
 // Start restarts a node that is down. The node keeps its log and addresses, and rejoins the cluster.
@@ -384,18 +392,17 @@ func (c *Cluster) AddReadOnlyReplica() (int, error) { return c.add(true) }
 // add starts a new non-voting node and returns its number.
 func (c *Cluster) add(readOnly bool) (int, error) {
 	w := c.lock()
-	slot, err := c.newSlot(len(c.slots))
 	id := len(c.slots)
-	if err == nil {
-		c.slots = append(c.slots, slot)
-		w.Add(readOnly)
+	slot, err := c.newSlot(id)
+	if err != nil {
+		c.unlock()
+		return id, err
 	}
+	c.slots = append(c.slots, slot)
+	w.Add(readOnly)
 	c.unlock()
 
-	if err == nil {
-		err = c.Start(id)
-	}
-	return id, err
+	return id, c.Start(id)
 }
 
 // knownBy returns the members of the cluster as the given node sees them through gossip.
@@ -436,8 +443,11 @@ func (c *Cluster) Leader() (int, bool) {
 func leaderOf(w *quorum.World) (leader int, ok bool) {
 	var last quorum.Epoch
 	for id := range w.Nodes() {
-		if s := w.Status(id); w.Up(id) && s.Leads && (!ok || s.Epoch.Ballot > last.Ballot) {
-			leader, last, ok = id, s.Epoch, true
+		s := w.Status(id)
+		isLatest := !ok || s.Epoch.Ballot > last.Ballot
+		if w.Up(id) && s.Leads && isLatest {
+			leader, ok = id, true
+			last = s.Epoch
 		}
 	}
 	return leader, ok
@@ -484,14 +494,17 @@ func (c *Cluster) ready(w *quorum.World) bool {
 			return false
 		case !w.Up(id):
 			continue
-		case s.Committed != leaderStatus.Committed, s.Committed < 2, !c.slots[id].node.Published(s.Committed), !w.Settled(id):
+		case s.Committed != leaderStatus.Committed || s.Committed < 2:
+			return false
+		case !c.slots[id].node.Published(s.Committed) || !w.Settled(id):
 			return false
 		}
 
 		// The node's gossip must also be correct about every member.
 		for _, m := range w.View(id) {
 			up := w.Up(m.Node)
-			if m.Alive != up || (up && m.State != w.Status(m.Node).State) {
+			wrongState := up && m.State != w.Status(m.Node).State
+			if m.Alive != up || wrongState {
 				return false
 			}
 		}

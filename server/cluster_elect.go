@@ -91,7 +91,8 @@ func (c *Cluster) checkElectable(w *quorum.World, id int) error {
 	for other, slot := range c.slots {
 		if w.Votes(other) {
 			voters++
-			if w.InTouch(id, other) || slot.restarting && w.Connected(id, other) {
+			reachable := w.InTouch(id, other) || (slot.restarting && w.Connected(id, other))
+			if reachable {
 				reached++
 			}
 		}

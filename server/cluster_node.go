@@ -64,11 +64,14 @@ func leaderInfo(n httpapi.Identity) *pb.LeaderInfo {
 	}
 
 	info := &pb.LeaderInfo{
-		ExternalTcpAddress: &n.TCP.IP, ExternalTcpPort: port(n.TCP.Port),
-		HttpAddress: &n.HTTP.IP, HttpPort: port(n.HTTP.Port),
+		ExternalTcpAddress: &n.TCP.IP,
+		ExternalTcpPort:    port(n.TCP.Port),
+		HttpAddress:        &n.HTTP.IP,
+		HttpPort:           port(n.HTTP.Port),
 	}
 	if n.Secure.Port != 0 {
-		info.ExternalSecureTcpAddress, info.ExternalSecureTcpPort = &n.TCP.IP, port(n.Secure.Port)
+		info.ExternalSecureTcpAddress = &n.TCP.IP
+		info.ExternalSecureTcpPort = port(n.Secure.Port)
 	}
 	return info
 }
@@ -121,10 +124,12 @@ func (n *clusterNode) rejection(f *messages.Frame) *pb.NotHandled {
 
 	field := requireLeaderField[f.Command]
 	requires := isLeaderOnly(f.Command) || (field != 0 && requiresLeader(f.Body, field))
+	needsLeader := requires || isWrite(f.Command)
 
 	switch {
 	case field != 0 && !isWrite(f.Command) && n.cluster.cfg.Dialect.rules().ReadsAsLeader(role.state):
-	case role.leader == nil && (requires || isWrite(f.Command)):
+		return nil // some dialects serve reads on a node that has been elected but does not lead yet
+	case role.leader == nil && needsLeader:
 		return &pb.NotHandled{Reason: pb.NotHandled_NotReady.Enum()}
 	case role.leader != nil && role.state == quorum.ReadOnlyReplica && isWrite(f.Command):
 		return notHandled(pb.NotHandled_IsReadOnly, n.leaderHint(role))

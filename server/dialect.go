@@ -118,14 +118,16 @@ func Dialect2110() Dialect {
 // event numbers, and does not reply to an unauthorized scavenge request.
 func Dialect226() Dialect {
 	d := Dialect2110()
-	d.OmitZeros, d.generation = true, core.Generation226
+	d.OmitZeros = true
+	d.generation = core.Generation226
 	return d
 }
 
 // Dialect2310 emulates 23.10. It is [Dialect226] without anonymous access.
 func Dialect2310() Dialect {
 	d := Dialect226()
-	d.NoAnonymous, d.generation = true, core.Generation2310
+	d.NoAnonymous = true
+	d.generation = core.Generation2310
 	return d
 }
 
@@ -219,8 +221,17 @@ func parseVersion(text string) (version []int, ok bool) {
 // rules converts the dialect to the type that the internal packages use.
 func (d *Dialect) rules() *core.Rules {
 	return &core.Rules{
-		Numbers32: d.Numbers32, NoIdentify: d.NoIdentify, OmitZeros: d.OmitZeros, LeaderNames: d.LeaderNames, Filtered: d.Filtered,
-		TLS: d.TLS, NoAnonymous: d.NoAnonymous, NoIndexes: d.NoIndexes, NoAppendRecords: d.NoAppendRecords,
-		Kurrent: d.generation >= core.Generation260, CountsWholeEvents: d.countsWholeEvents, Generation: d.generation,
+		Numbers32:         d.Numbers32,
+		NoIdentify:        d.NoIdentify,
+		OmitZeros:         d.OmitZeros,
+		LeaderNames:       d.LeaderNames,
+		Filtered:          d.Filtered,
+		TLS:               d.TLS,
+		NoAnonymous:       d.NoAnonymous,
+		NoIndexes:         d.NoIndexes,
+		NoAppendRecords:   d.NoAppendRecords,
+		Kurrent:           d.generation >= core.Generation260,
+		CountsWholeEvents: d.countsWholeEvents,
+		Generation:        d.generation,
 	}
 }

@@ -118,7 +118,8 @@ func (c *webConn) Read(b []byte) (int, error) {
 		if err != nil {
 			return 0, err
 		}
-		if c.inner = nc; isTLS || !c.listener.allowPlaintext {
+		c.inner = nc
+		if isTLS || !c.listener.allowPlaintext {
 			c.inner = secure.Server(c.inner, c.listener.tls)
 		}
 	}

@@ -46,7 +46,8 @@ func (m *Memory) Begin(size int64, abort func()) (*Transfer, bool) {
 	for m.held > 0 && m.held+size > m.limit {
 		var idlest *Transfer
 		for _, t := range m.transfers {
-			if t.abort != nil && now.Sub(t.lastProgress) >= IdleAfter && (idlest == nil || t.lastProgress.Before(idlest.lastProgress)) {
+			isIdle := t.abort != nil && now.Sub(t.lastProgress) >= IdleAfter
+			if isIdle && (idlest == nil || t.lastProgress.Before(idlest.lastProgress)) {
 				idlest = t
 			}
 		}

@@ -123,7 +123,6 @@ func (s *Set) withIndex(ctx context.Context, name string, f func(*list)) error {
 			f(s.find(name))
 		}
 		s.mu.Unlock()
-
 		if done || err != nil {
 			return err
 		}
@@ -141,8 +140,11 @@ const maxBatch = 4096
 func (s *Set) extend(at int64) (done bool, err error) {
 	// Rebuild the indexes after a scavenge. Otherwise, reads would keep looking for the removed events.
 	if to := s.log.ScavengedTo(); to != s.scavengedTo {
-		s.scavengedTo, s.next, s.all = to, store.Position{}, list{}
-		s.categories, s.types = make(map[string]*list), make(map[string]*list)
+		s.scavengedTo = to
+		s.next = store.Position{}
+		s.all = list{}
+		s.categories = make(map[string]*list)
+		s.types = make(map[string]*list)
 	}
 
 	at = min(at, s.holds.Limit())
@@ -220,7 +222,8 @@ func (s *Set) Walk(page []store.Position, backward bool, yield func(*store.Recor
 
 	for len(page) > 0 && !rejected && err == nil {
 		left := len(page)
-		if gap = 0; backward {
+		gap = 0
+		if backward {
 			err = s.log.LogBackward(page[0].Next(), at, visit)
 		} else {
 			err = s.log.Log(page[0], at, visit)

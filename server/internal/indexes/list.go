@@ -15,7 +15,8 @@ type list struct {
 }
 
 func (l *list) add(p store.Position) {
-	l.positions, l.span = append(l.positions, p), max(l.span, p.Commit-p.Prepare)
+	l.positions = append(l.positions, p)
+	l.span = max(l.span, p.Commit-p.Prepare)
 }
 
 // from finds the first position for which reached is true, and returns the list from there on, without copying it.

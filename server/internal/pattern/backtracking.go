@@ -37,7 +37,8 @@ func compileBacktracking(pattern string) (b *backtracking, err error) {
 	tree, err := syntax.Parse(pattern, syntax.ParseOptions{})
 	if invalid := new(syntax.Error); errors.As(err, &invalid) { // reword the error, which quotes the whole pattern
 		return nil, fmt.Errorf(string(invalid.Code), invalid.Args...)
-	} else if err != nil {
+	}
+	if err != nil {
 		return nil, err
 	}
 

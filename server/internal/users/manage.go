@@ -76,13 +76,17 @@ func FirstEvents() []core.FirstEvent {
 	var all []core.FirstEvent
 
 	for i := range builtIn {
-		all = append(all, core.FirstEvent{Stream: store.MetastreamPrefix + userPrefix + builtIn[i].LoginName, Number: 0, Event: core.JSONEvent(core.TypeMetadata, []byte(userMetadata))})
+		stream := store.MetastreamPrefix + userPrefix + builtIn[i].LoginName
+		event := core.JSONEvent(core.TypeMetadata, []byte(userMetadata))
+		all = append(all, core.FirstEvent{Stream: stream, Number: 0, Event: event})
 	}
 	for i := range builtIn {
-		all = append(all, core.FirstEvent{Stream: userPrefix + builtIn[i].LoginName, Number: 0, Event: core.JSONEvent(typeUserCreated, builtIn[i].encode())})
+		event := core.JSONEvent(typeUserCreated, builtIn[i].encode())
+		all = append(all, core.FirstEvent{Stream: userPrefix + builtIn[i].LoginName, Number: 0, Event: event})
 	}
 	for i := range builtIn {
-		all = append(all, core.FirstEvent{Stream: usersStream, Number: int64(i), Event: messages.NewEvent{Type: typeUser, Data: []byte(builtIn[i].LoginName)}})
+		event := messages.NewEvent{Type: typeUser, Data: []byte(builtIn[i].LoginName)}
+		all = append(all, core.FirstEvent{Stream: usersStream, Number: int64(i), Event: event})
 	}
 	return all
 }
@@ -110,7 +114,8 @@ func (u *Service) Create(by *access.User, login, fullName, password string, grou
 
 	// Write the metadata first. If a user with this login was deleted earlier, this makes the stream readable again,
 	// without its old events.
-	result, err := u.node.WriteEvent(store.MetastreamPrefix+userPrefix+login, core.ExpectAny, core.JSONEvent(core.TypeMetadata, []byte(userMetadata)))
+	metadata := core.JSONEvent(core.TypeMetadata, []byte(userMetadata))
+	result, err := u.node.WriteEvent(store.MetastreamPrefix+userPrefix+login, core.ExpectAny, metadata)
 	switch {
 	case err == nil && result == messages.WrongExpectedVersion:
 		return TryAgain
@@ -124,7 +129,8 @@ func (u *Service) Create(by *access.User, login, fullName, password string, grou
 		return written
 	}
 
-	return resultOf(u.node.WriteEvent(usersStream, core.ExpectAny, messages.NewEvent{Type: typeUser, Data: []byte(login)}))
+	listEntry := messages.NewEvent{Type: typeUser, Data: []byte(login)}
+	return resultOf(u.node.WriteEvent(usersStream, core.ExpectAny, listEntry))
 }
 
 // Update replaces the full name and the groups of a user.
@@ -133,7 +139,8 @@ func (u *Service) Update(by *access.User, login, fullName string, groups []strin
 		return Unauthorized
 	}
 	return u.change(login, true, func(d *storedUser) bool {
-		d.FullName, d.Groups = fullName, groups
+		d.FullName = fullName
+		d.Groups = groups
 		return true
 	})
 }
@@ -304,7 +311,8 @@ func (u *Service) writePasswordChanged(login string) Result {
 	}
 
 	if earlier == nil {
-		if _, err := u.node.WriteEvent(store.MetastreamPrefix+notificationsStream, core.ExpectAny, core.JSONEvent(core.TypeMetadata, []byte(notificationsMetadata))); err != nil {
+		metadata := core.JSONEvent(core.TypeMetadata, []byte(notificationsMetadata))
+		if _, err := u.node.WriteEvent(store.MetastreamPrefix+notificationsStream, core.ExpectAny, metadata); err != nil {
 			return Failed
 		}
 	}

@@ -48,7 +48,8 @@ const (
 func (d *storedUser) setPassword(password string) {
 	salt := make([]byte, saltSize)
 	_, _ = rand.Read(salt) // rand.Read never fails
-	d.Salt, d.Hash = base64.StdEncoding.EncodeToString(salt), hashOf(password, salt)
+	d.Salt = base64.StdEncoding.EncodeToString(salt)
+	d.Hash = hashOf(password, salt)
 }
 
 // verify reports whether password matches the stored hash. Hashing is deliberately slow.
@@ -156,7 +157,9 @@ func (u *Service) account(login string) (*account, error) {
 		return nil, ErrUnauthorized
 	}
 	a = &account{number: event.Number, data: data, user: &access.User{
-		Login: login, Roles: append(slices.Clone(data.Groups), login), ExactCase: u.node.Dialect.Generation >= core.Generation20,
+		Login:     login,
+		Roles:     append(slices.Clone(data.Groups), login),
+		ExactCase: u.node.Dialect.Generation >= core.Generation20,
 	}}
 	u.cacheAccount(login, a)
 	return a, nil
