@@ -15,8 +15,8 @@ const (
 
 // shutDown handles a client's shutdown request as a real server does. The server rejects requests from now on.
 //
-// The caller must send its reply and then call the returned function. That function drops all subscriptions and
-// schedules the server to close a moment later, without waiting for it.
+// The caller must call the returned function, normally after sending its reply. That function drops all subscriptions
+// and schedules the server to close a moment later, without waiting for it.
 func (s *Server) shutDown() (finish func()) {
 	if !s.core.StopServing() {
 		return func() {}
@@ -24,7 +24,8 @@ func (s *Server) shutDown() (finish func()) {
 	return s.dropClientsAndClose
 }
 
-// dropClientsAndClose ends all subscriptions and gRPC calls, and closes the server in the background after a delay.
+// dropClientsAndClose ends all subscriptions and waiting gRPC calls, and closes the server in the background after a
+// delay.
 func (s *Server) dropClientsAndClose() {
 	s.tcp.DropSubscriptions()
 	s.groups.EndAll()

@@ -36,8 +36,8 @@ type Transfer struct {
 }
 
 // Begin reserves size bytes for a transfer, and returns false if there is not enough memory. To free memory, it aborts
-// transfers whose clients are idle, longest idle first. A transfer may exceed the limit if it is the only one. The cut
-// function aborts the new transfer, and is never called after End.
+// transfers whose clients are idle, longest idle first. A transfer may exceed the limit if it is the only one. The abort
+// function must interrupt the new transfer, and is never called after End.
 func (m *Memory) Begin(size int64, abort func()) (*Transfer, bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -97,7 +97,7 @@ func (t *Transfer) End() {
 }
 
 // BeginWithin reserves memory for a transfer, and waits if there is not enough. It returns false after 10 seconds, or
-// when the given channel is closed because the client has disconnected.
+// when the given channel is closed, for example because the client has disconnected.
 func (m *Memory) BeginWithin(disconnected <-chan struct{}, size int64, abort func()) (*Transfer, bool) {
 	tick := time.NewTicker(pollInterval)
 	defer tick.Stop()

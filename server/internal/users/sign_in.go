@@ -80,7 +80,8 @@ type account struct {
 	right, wrong atomic.Pointer[[sha256.Size]byte]
 }
 
-// Service checks passwords and manages users. It caches each account until the user's stream gets a newer event.
+// Service checks passwords and manages users. It caches accounts. Events never change, so a cached account stays valid
+// as long as its event is the last in the user's stream.
 type Service struct {
 	node       *core.Node
 	noAuthUser *access.User // if authorization is disabled, the user that all requests run as; otherwise nil
@@ -107,8 +108,8 @@ var (
 	ErrOtherLogin   = errors.New("the user's stream contains a different login")
 )
 
-// SignIn returns the user with this login and password. Passwords are compared in constant time. Any error other than
-// ErrUnauthorized and ErrOtherLogin comes from reading the store.
+// SignIn returns the user with this login and password. The comparison with the correct password takes constant time.
+// Any error other than ErrUnauthorized and ErrOtherLogin comes from reading the store.
 func (u *Service) SignIn(login, password string) (*access.User, error) {
 	if u.noAuthUser != nil {
 		return u.noAuthUser, nil
@@ -129,8 +130,8 @@ func (u *Service) SignIn(login, password string) (*access.User, error) {
 // Anonymous returns the user of a request without credentials. It is nil unless authorization is disabled.
 func (u *Service) Anonymous() *access.User { return u.noAuthUser }
 
-// DisableAuthorization makes every request run as admin regardless of its credentials. Call it
-// before the service is used.
+// DisableAuthorization makes every request run as admin regardless of its credentials. Call it before the service is
+// used.
 func (u *Service) DisableAuthorization() {
 	u.noAuthUser = &access.User{Login: "system", Roles: []string{access.RoleAdmins}}
 }
