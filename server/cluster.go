@@ -103,22 +103,15 @@ func StartCluster(nodes int, cfg Config) (*Cluster, error) {
 		c.world.PublishOnlyCommitted()
 	}
 
-	var err error
 	for id := range nodes {
-		var slot *nodeSlot
-		if slot, err = c.newSlot(id); err != nil {
-			break
+		slot, err := c.newSlot(id)
+		if err != nil {
+			return nil, errors.Join(err, c.Close())
 		}
 		c.slots = append(c.slots, slot)
 	}
 
-	// Start all nodes under one lock, so that no node gossips before every address is known.
-	w := c.lock()
-	for id := 0; id < nodes && err == nil; id++ {
-		err = c.start(w, id)
-	}
-	c.unlock()
-	if err != nil {
+	if err := c.startAll(); err != nil {
 		return nil, errors.Join(err, c.Close())
 	}
 
@@ -126,6 +119,19 @@ func StartCluster(nodes int, cfg Config) (*Cluster, error) {
 	c.log.LogAttrs(context.Background(), slog.LevelWarn, "all cluster nodes run in one process: use this cluster only for tests and demos",
 		slog.Int("nodes", nodes))
 	return c, nil
+}
+
+// startAll starts all nodes under one lock, so that no node gossips before every address is known.
+func (c *Cluster) startAll() error {
+	w := c.lock()
+	defer c.unlock()
+
+	for id := range c.slots {
+		if err := c.start(w, id); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // newSlot creates the slot for a new node and derives the node's ports from its number. Port 0 stays 0, so that a free

@@ -84,10 +84,10 @@ func (s *Server) saveCopy() (path string, err error) {
 		return "", err
 	}
 
-	err = s.disk.Backup(func(int64) io.Writer { return f })
-	if err == nil {
-		err = f.Sync()
+	if err = s.disk.Backup(func(int64) io.Writer { return f }); err != nil {
+		return "", errors.Join(err, f.Close(), os.Remove(f.Name()))
 	}
+	err = f.Sync()
 	if err = errors.Join(err, f.Close()); err != nil {
 		return "", errors.Join(err, os.Remove(f.Name()))
 	}

@@ -220,7 +220,7 @@ func (s *Set) Walk(page []store.Position, backward bool, yield func(*store.Recor
 		return len(page) > 0
 	}
 
-	for len(page) > 0 && !rejected && err == nil {
+	for len(page) > 0 && !rejected {
 		left := len(page)
 		gap = 0
 		if backward {
@@ -228,11 +228,14 @@ func (s *Set) Walk(page []store.Position, backward bool, yield func(*store.Recor
 		} else {
 			err = s.log.Log(page[0], at, visit)
 		}
+		if err != nil {
+			return page, err
+		}
 
 		// If the scan did not find the next event, a scavenge has removed it.
-		if len(page) == left && !rejected && err == nil {
+		if len(page) == left && !rejected {
 			page = page[1:]
 		}
 	}
-	return page, err
+	return page, nil
 }
