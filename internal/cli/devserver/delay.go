@@ -6,40 +6,46 @@ import (
 )
 
 const (
-	// maxDelay bounds the number of holds of a delay, together with maxInterval.
+	// maxDelay is the longest delay that can be requested. A delay's memory use grows with its length.
 	maxDelay = 10 * time.Minute
-	// The time between two holds is a tenth of the delay, within these limits.
+	// A delay's timer ticks every tenth of the delay, but no faster or slower than these limits.
 	minInterval, maxInterval = 5 * time.Millisecond, 100 * time.Millisecond
 )
 
-// delay keeps the projections or the indexes behind the log. It takes a hold on each node at short intervals. A hold
-// keeps back the events up to the next hold, so it is released when those have waited long enough.
+// delay makes projections or indexes lag behind the log by a fixed time.
+//
+// A node can only hold back new events until the hold is released. To turn that into a steady lag, delay takes a new
+// hold at short intervals, and releases each hold once its events are old enough.
 //
 // The zero value is no delay. Its methods must not be called concurrently.
 type delay struct {
 	by      time.Duration
 	hold    func() (releases []func())
-	holds   []hold        // the oldest first; owned by run while it runs
-	stop    chan struct{} // nil unless run runs
+	holds   []hold        // the active holds, oldest first; the background goroutine owns them while it runs
+	stop    chan struct{} // closing it stops the background goroutine; nil if there is no such goroutine
 	stopped chan struct{}
 }
 
+// hold keeps the nodes from projecting or indexing newer events, until its release functions are called.
 type hold struct {
 	at       time.Time
 	releases []func()
 }
 
-// set changes the delay, also for events that wait already. take takes a hold on each node that runs.
+// set changes the length of the delay, including for events that are already held back. take must hold back new events
+// on each running node, and return the functions that release them.
 func (d *delay) set(by time.Duration, take func() (releases []func())) {
 	if d.stop != nil {
 		close(d.stop)
 		<-d.stopped
 		d.stop = nil
 	}
+
 	if d.by, d.hold = by, take; by == 0 {
 		d.release(len(d.holds))
 		return
 	}
+
 	d.step()
 	d.stop, d.stopped = make(chan struct{}), make(chan struct{})
 	go d.run()
@@ -48,7 +54,7 @@ func (d *delay) set(by time.Duration, take func() (releases []func())) {
 // renew makes the delay apply to a node that has just started.
 func (d *delay) renew() { d.set(d.by, d.hold) }
 
-// end releases all events.
+// end removes the delay, and releases all events that were held back.
 func (d *delay) end() { d.set(0, nil) }
 
 func (d *delay) run() {
@@ -65,9 +71,12 @@ func (d *delay) run() {
 	}
 }
 
+// step starts holding back new events, and releases the events that have been delayed long enough.
 func (d *delay) step() {
 	releases := d.hold()
 	d.holds = append(d.holds, hold{time.Now(), releases})
+
+	// A hold covers the events written until the next hold was taken, so its age is measured from that later time.
 	due := 0
 	for due+1 < len(d.holds) && time.Since(d.holds[due+1].at) >= d.by {
 		due++

@@ -24,27 +24,27 @@ import (
 func Configure(cfg *server.Config, useTLS bool) {
 	if cfg.Dialect == (server.Dialect{}) {
 		names := server.DialectNames()
-		cfg.Dialect, _ = server.ParseDialect(names[len(names)-1]) // the name of a preset is valid
+		cfg.Dialect, _ = server.ParseDialect(names[len(names)-1]) // a built-in name always parses
 	}
-	if cfg.HTTP == server.Off { // gRPC needs the port
+	if cfg.HTTP == server.Off { // gRPC is served on the HTTP port, so that port must be enabled
 		cfg.HTTP = ""
 	}
 	cfg.Dialect.TLS, cfg.NoAuth, cfg.Projections = useTLS, cfg.NoAuth || !useTLS, true
 	cfg.EnableAtomPubOverHTTP = true
 }
 
-// hostWithTLS is the host in the connection string and in gossip of a server with TLS. From Node 25 on, the official client
-// for Node cannot connect to an IP address with TLS.
+// hostWithTLS is the host name that a server with TLS advertises in its connection string and gossip. We avoid an IP
+// address, because the official Node.js client cannot use one with TLS from Node 25 on.
 const hostWithTLS = "localhost"
 
 // Config holds the flags of eventstore dev.
 type Config struct {
-	Port    *int           // for gRPC and HTTP; 0 picks a free port, and nil uses the default port if it is free
+	Port    *int           // the gRPC and HTTP port; 0 picks a free port, and nil prefers the default port
 	Cluster int            // the number of nodes; 0 is a single server
-	Dialect server.Dialect // the zero value is the newest
+	Dialect server.Dialect // the server version to imitate; the zero value is the newest
 	TLS     bool
 	DB      string
-	Faults  bool // Routes will be used, so the shutdown of a single server does not close Done
+	Faults  bool // whether Routes will be served; if so, shutting down a single server does not close Done
 
 	Logger *slog.Logger                                     // may be nil
 	Listen func(network, addr string) (net.Listener, error) // the default is net.Listen
@@ -55,19 +55,21 @@ type Server struct {
 	cfg         Config
 	server      server.Config
 	identity    *localcert.Identity // nil without TLS
-	folder      string              // temporary, for the certificate
-	addresses   []string            // of the nodes, for gRPC and HTTP
+	folder      string              // the temporary directory that holds the certificate
+	addresses   []string            // each node's address for gRPC and HTTP
 	connections *gate.Gate
 	done        <-chan struct{}
 
-	mu                   lock // held during each change. Only a reset holds it while it waits for an election
+	// mu serializes changes to the nodes and faults. Only a reset keeps it locked while waiting for an election.
+	mu                   lock
 	nodes                nodes
 	projections, indexes delay
-	paused, isolated     map[int]bool // by node
+	paused, isolated     map[int]bool // which nodes have each fault, keyed by node ID
 	closed               bool
 }
 
-// lock is a mutex whose holder may wait for a timer. With a sync.Mutex, virtual time would stand still then.
+// lock is a mutex made from a channel, so that it works in tests with a fake clock. A goroutine blocked on a sync.Mutex
+// stops that clock, which would deadlock if the lock's holder is waiting for a timer.
 type lock chan struct{}
 
 func (l lock) Lock()   { l <- struct{}{} }
@@ -78,6 +80,7 @@ func Start(ctx context.Context, cfg Config) (_ *Server, err error) {
 	if cfg.Listen == nil {
 		cfg.Listen = net.Listen
 	}
+
 	s := &Server{cfg: cfg, connections: gate.New(), mu: make(lock, 1), paused: make(map[int]bool), isolated: make(map[int]bool)}
 	s.server = server.Config{
 		Dialect: cfg.Dialect, DB: cfg.DB, Logger: cfg.Logger, Listen: s.connections.Listen(reportPort(cfg.Listen)),
@@ -88,6 +91,7 @@ func Start(ctx context.Context, cfg Config) (_ *Server, err error) {
 			err = errors.Join(err, s.Close())
 		}
 	}()
+
 	if cfg.TLS {
 		if s.folder, err = os.MkdirTemp("", "eventstore-dev-"); err == nil {
 			s.identity, err = localcert.New(s.folder)
@@ -97,6 +101,7 @@ func Start(ctx context.Context, cfg Config) (_ *Server, err error) {
 		}
 		s.server.TLS, s.server.AdvertiseHost = s.identity.Server, hostWithTLS
 	}
+
 	if err := s.startOnFreePorts(); err != nil { //nolint:contextcheck // it does not wait
 		return nil, err
 	}
@@ -106,7 +111,7 @@ func Start(ctx context.Context, cfg Config) (_ *Server, err error) {
 	return s, s.nodes.WaitReady(ctx)
 }
 
-// startNodes starts new nodes, and keeps the old ones if that fails.
+// startNodes starts a fresh server or cluster and stores it in s.nodes. On failure, s.nodes is unchanged.
 func (s *Server) startNodes() error {
 	started, err := startNodes(s.cfg.Cluster, s.server)
 	if err == nil {
@@ -148,7 +153,7 @@ func (s *Server) LeaderURL() string {
 	return "https://" + s.addresses[leader] + "?" + url.Values{"tlsCA": {s.identity.CAFile}}.Encode()
 }
 
-// current returns the nodes since the last reset.
+// current returns the server or cluster that is in use now. Each reset replaces it.
 func (s *Server) current() nodes {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -166,14 +171,15 @@ func (s *Server) Close() error {
 	return errors.Join(s.closeNodes(), os.RemoveAll(s.folder))
 }
 
-// closeNodes ends the nodes and all faults. The caller has the lock.
+// closeNodes clears all injected faults and stops the nodes. The caller must hold s.mu.
 func (s *Server) closeNodes() (err error) {
-	s.connections.Cut() // so that requests that have waited in a pause are not served
+	s.connections.Cut() // disconnect first, or lifting a pause would let its blocked requests through
 	s.connections.Open()
 	s.projections.end()
 	s.indexes.end()
 	clear(s.paused)
 	clear(s.isolated)
+
 	if s.nodes != nil {
 		err = s.nodes.Close()
 	}

@@ -12,8 +12,8 @@ import (
 	"github.com/goeventstore/eventstore/server"
 )
 
-// change calls f with the lock, so that no reset and no other change happens meanwhile. n are the nodes that a request is
-// for. If a reset has replaced them, f is not called.
+// change runs f under the lock, so that it cannot overlap with a reset or another change. n is the cluster that the
+// request was meant for. If n has since been replaced or closed, change returns an error without calling f.
 func (s *Server) change(n nodes, f func() error) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -25,16 +25,18 @@ func (s *Server) change(n nodes, f func() error) error {
 
 var errOvertaken = errors.New("the server was reset or stopped while this request was waiting")
 
-// reset replaces the nodes by new ones with the same addresses. Other requests wait until those are ready.
+// reset replaces the nodes with fresh nodes on the same addresses. Other requests block until the new nodes are ready.
 func (s *Server) reset(r *http.Request, _ nodes) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.closed {
 		return errOvertaken
 	}
+
 	if err := s.closeNodes(); err != nil {
 		return refusal{err, http.StatusInternalServerError}
 	}
+
 	err := s.startNodes() //nolint:contextcheck // it does not wait
 	if err == nil {
 		err = s.nodes.WaitReady(r.Context())
@@ -45,26 +47,27 @@ func (s *Server) reset(r *http.Request, _ nodes) error {
 	return nil
 }
 
-// wait waits until the nodes are ready. Paused and isolated nodes cannot get ready, so while there are any, it only waits
-// until another node leads.
+// wait blocks until all running nodes are ready. A paused or isolated node can never become ready, so if there is such
+// a node, wait only blocks until an unaffected node is the leader.
 func (s *Server) wait(r *http.Request, n nodes) error {
 	cutOff := func(node nodeState) bool { return node.Running && (node.Paused || node.Isolated) }
 	if slices.ContainsFunc(s.state().Nodes, cutOff) {
 		_, err := awaitLeader(r.Context(), n, func(id int) bool { return !cutOff(s.state().Nodes[id]) })
 		return err
 	}
+
 	if err := n.WaitReady(r.Context()); err != nil {
 		return fmt.Errorf("not ready: %w; start a majority of the nodes first", err)
 	}
 	return nil
 }
 
-// always returns a route for a function that cannot fail.
+// always returns a route handler that calls f and always succeeds.
 func always(f func()) serveFunc {
 	return func(*http.Request, nodes) error { f(); return nil }
 }
 
-// onNode returns a route that changes the node that its path names.
+// onNode returns a route handler that calls f, under the lock, for the node named in the URL path.
 func (s *Server) onNode(f func(id int) error) serveFunc {
 	return func(r *http.Request, n nodes) error {
 		id, err := s.findNode(r.Context(), n, r.PathValue("node"))
@@ -78,7 +81,8 @@ func (s *Server) onNode(f func(id int) error) serveFunc {
 	}
 }
 
-// findNode returns the number of a node. For the name leader, it waits until a cluster has one.
+// findNode resolves a node name, which is a number or "leader", to a node ID. For "leader", it waits until the cluster
+// has elected a leader.
 func (s *Server) findNode(ctx context.Context, n nodes, name string) (int, error) {
 	switch id, err := strconv.Atoi(name); {
 	case name == "leader" && s.cfg.Cluster == 0:
@@ -92,10 +96,11 @@ func (s *Server) findNode(ctx context.Context, n nodes, name string) (int, error
 	}
 }
 
-// awaitLeader waits until a cluster has a leader that counts.
+// awaitLeader polls until the cluster has a leader for which counts returns true, and returns that leader's ID.
 func awaitLeader(ctx context.Context, n nodes, counts func(id int) bool) (int, error) {
 	ticker := time.NewTicker(10 * time.Millisecond)
 	defer ticker.Stop()
+
 	for {
 		if id, ok := n.Leader(); ok && counts(id) {
 			return id, nil
@@ -112,7 +117,7 @@ func awaitLeader(ctx context.Context, n nodes, counts func(id int) bool) (int, e
 
 func (s *Server) kill(id int) error {
 	delete(s.paused, id)
-	if err := s.nodes.Kill(id); !errors.Is(err, server.ErrNoNode) { // a node that is down stays down
+	if err := s.nodes.Kill(id); !errors.Is(err, server.ErrNoNode) { // it is fine if the node is already down
 		return err
 	}
 	return nil
@@ -125,7 +130,7 @@ func (s *Server) start(id int) error {
 	return err
 }
 
-// asCluster returns nodes as a cluster, or an error if they are a single server.
+// asCluster returns n as a cluster, or an error if n is a single server.
 func asCluster(n nodes) (*server.Cluster, error) {
 	if c, ok := n.(*server.Cluster); ok {
 		return c, nil
@@ -133,7 +138,8 @@ func asCluster(n nodes) (*server.Cluster, error) {
 	return nil, errors.New("this fault requires a cluster: start the server with --cluster 3")
 }
 
-// inCluster returns a change for onNode that only a cluster supports. If it succeeds, flags[id] gets the value.
+// inCluster wraps a node operation f that requires a cluster, so that it returns an error on a single server. When f
+// succeeds, the node's new state is recorded by setting flags[id] to value.
 func (s *Server) inCluster(f func(c *server.Cluster, id int) error, flags map[int]bool, value bool) func(id int) error {
 	return func(id int) error {
 		c, err := asCluster(s.nodes)
@@ -154,6 +160,7 @@ func (s *Server) heal(_ *http.Request, n nodes) error {
 	if err != nil {
 		return err
 	}
+
 	return s.change(n, func() error {
 		c.Heal()
 		clear(s.isolated)
@@ -161,12 +168,14 @@ func (s *Server) heal(_ *http.Request, n nodes) error {
 	})
 }
 
-// elect makes the node of the query the leader. Without one, it tries the nodes after the leader in turn.
+// elect moves leadership to the node given by the "node" query parameter. Without that parameter, it tries each other
+// node in order, starting after the current leader.
 func (s *Server) elect(r *http.Request, n nodes) error {
 	c, err := asCluster(n)
 	if err != nil {
 		return err
 	}
+
 	if query := r.URL.Query(); query.Has("node") {
 		id, err := s.findNode(r.Context(), n, query.Get("node"))
 		if err != nil {
@@ -174,10 +183,12 @@ func (s *Server) elect(r *http.Request, n nodes) error {
 		}
 		return c.Elect(r.Context(), id)
 	}
+
 	leader, err := s.findNode(r.Context(), n, "leader")
 	if err != nil {
 		return err
 	}
+
 	failures := []error{errors.New("no other node can become the leader")}
 	for i := 1; i < c.Nodes(); i++ {
 		if err = c.Elect(r.Context(), (leader+i)%c.Nodes()); err == nil {
@@ -188,7 +199,7 @@ func (s *Server) elect(r *http.Request, n nodes) error {
 	return errors.Join(failures...)
 }
 
-// setDelay returns a route that sets a delay to the duration in its query.
+// setDelay returns a route handler that sets delay d to the duration in the "by" query parameter.
 func (s *Server) setDelay(d *delay, hold func(n nodes, id int) (release func(), err error)) serveFunc {
 	return func(r *http.Request, n nodes) error {
 		text := r.URL.Query().Get("by")
@@ -196,10 +207,11 @@ func (s *Server) setDelay(d *delay, hold func(n nodes, id int) (release func(), 
 		if err != nil || by < 0 || by > maxDelay {
 			return refuse(http.StatusBadRequest, "the by parameter must be a duration from 0 to 10m, such as by=500ms, got %q", text)
 		}
+
 		return s.change(n, func() error {
 			d.set(by, func() (releases []func()) {
 				for id := range s.addresses {
-					if release, err := hold(n, id); err == nil { // it fails for a node that is down
+					if release, err := hold(n, id); err == nil { // an error means that the node is down, so skip it
 						releases = append(releases, release)
 					}
 				}

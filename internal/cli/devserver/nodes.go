@@ -8,7 +8,7 @@ import (
 	"github.com/goeventstore/eventstore/server"
 )
 
-// nodes has the methods of server.Cluster that also make sense for a single server.
+// nodes lets the same code control a cluster or a single server. Its methods are a subset of server.Cluster's.
 type nodes interface {
 	Runs(id int) bool
 	Leader() (int, bool)
@@ -26,6 +26,7 @@ func startNodes(n int, cfg server.Config) (nodes, error) {
 	if n > 0 {
 		return server.StartCluster(n, cfg)
 	}
+
 	srv, err := server.Start(cfg)
 	if err != nil {
 		return nil, err
@@ -35,7 +36,8 @@ func startNodes(n int, cfg server.Config) (nodes, error) {
 	return s, nil
 }
 
-// single is a server as node 0. Kill, Start and Close must not be called concurrently.
+// single makes a standalone server look like a cluster whose only node has ID 0. Kill, Start and Close must not be
+// called concurrently.
 type single struct {
 	server atomic.Pointer[server.Server]
 }
@@ -53,6 +55,7 @@ func (s *single) Start(int) error {
 	if s.Runs(0) {
 		return nil
 	}
+
 	next, err := s.server.Load().Restart()
 	if err == nil {
 		s.server.Store(next)

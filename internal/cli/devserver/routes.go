@@ -15,16 +15,16 @@ import (
 	"github.com/goeventstore/eventstore/server"
 )
 
-// maxWait is how long a route waits for an election.
+// maxWait is how long an HTTP request may wait for the cluster to elect a leader.
 const maxWait = 30 * time.Second
 
-// serveFunc serves a request for the nodes that were the current ones when it arrived.
+// serveFunc handles one HTTP route. n is the server or cluster that was in use when the request arrived.
 type serveFunc func(r *http.Request, n nodes) error
 
 type route struct {
 	pattern    string
 	serve      serveFunc
-	parameters []string // those that the query may have
+	parameters []string // the query parameters that the route accepts
 }
 
 func (s *Server) routes() []route {
@@ -71,6 +71,7 @@ func (s *Server) Routes() http.Handler {
 		mux.HandleFunc(route.pattern, func(w http.ResponseWriter, r *http.Request) {
 			ctx, cancel := context.WithTimeoutCause(r.Context(), maxWait, fmt.Errorf("timed out after %v", maxWait))
 			defer cancel()
+
 			n, err := s.current(), route.check(r)
 			if err == nil {
 				err = route.serve(r.WithContext(ctx), n)
@@ -82,13 +83,15 @@ func (s *Server) Routes() http.Handler {
 		})
 		patterns = append(patterns, strings.TrimSuffix(route.pattern, "{$}"))
 	}
+
 	mux.HandleFunc("/", func(w http.ResponseWriter, r *http.Request) {
 		s.reply(w, refuse(http.StatusNotFound, "there is no route %s %q; the routes are %s", r.Method, r.URL.Path, strings.Join(patterns, ", ")))
 	})
 	return mux
 }
 
-// check refuses requests that a web page makes a browser send, and those with arguments that would have no effect.
+// check rejects requests that a web page could have made a browser send, so that websites cannot inject faults. It also
+// rejects a body or an unknown parameter, which would otherwise be silently ignored.
 func (route route) check(r *http.Request) error {
 	if host := (&url.URL{Host: r.Host}).Hostname(); !strings.EqualFold(host, "localhost") && net.ParseIP(host) == nil {
 		return refuse(http.StatusForbidden, "the Host header must be an IP address or localhost, got %q", r.Host)
@@ -96,6 +99,7 @@ func (route route) check(r *http.Request) error {
 	if origin := r.Header.Get("Origin"); origin != "" {
 		return refuse(http.StatusForbidden, "web pages are not allowed to inject faults, and this request has the Origin header %q", origin)
 	}
+
 	query, err := url.ParseQuery(r.URL.RawQuery)
 	if err != nil {
 		return refuse(http.StatusBadRequest, "invalid query %q: %v", r.URL.RawQuery, err)
@@ -105,13 +109,14 @@ func (route route) check(r *http.Request) error {
 			return refuse(http.StatusBadRequest, "this route has no parameter %q; its parameters are %q", name, route.parameters)
 		}
 	}
+
 	if n, _ := r.Body.Read(make([]byte, 1)); n > 0 {
 		return refuse(http.StatusBadRequest, "the request must not have a body: pass parameters in the query string")
 	}
 	return nil
 }
 
-// state is the reply of each route that has succeeded.
+// state describes the server and its nodes. It is the JSON body of every successful response.
 type state struct {
 	ConnectionString string      `json:"connectionString"`
 	Leader           *int        `json:"leader"`
@@ -129,6 +134,7 @@ type nodeState struct {
 func (s *Server) state() state {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	n, st := s.nodes, state{ConnectionString: s.ConnectionString()}
 	if leader, ok := n.Leader(); ok {
 		st.Leader = &leader
@@ -139,7 +145,8 @@ func (s *Server) state() state {
 	return st
 }
 
-// refusal is an error with a status. Any other error says that the fault is not possible now.
+// refusal is an error that carries the HTTP status to respond with. Errors of other types get 409 Conflict, which means
+// that the fault is not possible right now.
 type refusal struct {
 	error
 	status int
@@ -152,11 +159,13 @@ func refuse(status int, format string, args ...any) error {
 func (s *Server) reply(w http.ResponseWriter, err error) {
 	w.Header().Set("Content-Type", "application/json")
 	out := json.NewEncoder(w)
-	out.SetEscapeHTML(false) // people copy the connection string, which may have an &
+	out.SetEscapeHTML(false) // keep "&" unescaped, because people copy the connection string from the response
+
 	if err == nil {
-		_ = out.Encode(s.state()) // it fails only if the client has gone
+		_ = out.Encode(s.state()) // this fails only if the client has disconnected
 		return
 	}
+
 	failure := refusal{err, http.StatusConflict}
 	errors.As(err, &failure)
 	w.WriteHeader(failure.status)

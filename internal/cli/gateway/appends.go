@@ -12,26 +12,23 @@ import (
 )
 
 const (
-	// A session reads no further append while it has maxPending appends, or maxPendingBytes.
+	// These limit each connection's unanswered appends, by count and by bytes. At either limit, the next append waits.
 	maxPending      = 256
 	maxPendingBytes = 2 << 20
-	// Of the appends with more than largeAppend bytes, all sessions together have at most maxLargeAppends.
+	// To bound memory, all connections together may have only maxLargeAppends appends of over largeAppend bytes.
 	largeAppend     = 1 << 20
 	maxLargeAppends = 8
 	// appendTime is how long a client may take to send an append.
 	appendTime = 30 * time.Second
 )
 
-// appends has the appends of a session from their first byte until their reply is sent. The bridge knows each by a
-// correlation id of the gateway, because a client may use one id for several requests.
-//
-// A delete counts as an append. It is the only one while it waits for its reply, because gRPC keeps no order between it
-// and the others.
+// appends tracks one client's pending appends, from their first byte until their reply is sent. It gives each append a
+// new correlation ID, because a client may use the same ID for several requests. Deletes are tracked like appends.
 type appends struct {
-	large    chan struct{} // Gateway.large
-	lastID   messages.ID   // only for add: 8 random bytes and a counter
-	deleting bool          // only for add: the last one was a delete
-	// Each has room for one value, which tells add or waitForAll to look again.
+	large    chan struct{} // the semaphore for large appends, shared by all connections
+	lastID   messages.ID   // the last ID that add generated: 8 random bytes and a counter
+	deleting bool          // whether the previous call of add was for a delete
+	// These channels wake add and waitForAll when an append completes. Each buffers one signal, so no wakeup is lost.
 	room, fewer chan struct{}
 
 	mu      sync.Mutex // guards the fields below
@@ -52,13 +49,16 @@ func newAppends(large chan struct{}) *appends {
 	}
 }
 
-// add waits until there is room for an append, and returns its id for the bridge.
+// add registers an append as pending, and returns the correlation ID to forward it with. It blocks while too many
+// appends are pending. It must not be called concurrently.
 func (a *appends) add(ctx context.Context, clientID messages.ID, size int, isDelete bool) (messages.ID, error) {
+	// A delete must run alone, because gRPC does not keep it in order with the appends before and after it.
 	limit := maxPending
 	if isDelete || a.deleting {
 		limit = 1
 	}
 	a.deleting = isDelete
+
 	for count, bytes := a.size(); count >= limit || bytes >= maxPendingBytes; count, bytes = a.size() {
 		select {
 		case <-a.room:
@@ -73,6 +73,7 @@ func (a *appends) add(ctx context.Context, clientID messages.ID, size int, isDel
 			return messages.ID{}, ctx.Err()
 		}
 	}
+
 	binary.BigEndian.PutUint64(a.lastID[8:], binary.BigEndian.Uint64(a.lastID[8:])+1)
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -87,7 +88,8 @@ func (a *appends) size() (count, bytes int) {
 	return len(a.pending), a.bytes
 }
 
-// clientID returns the id that the client has given an append. It returns false for other requests.
+// clientID maps the gateway's correlation ID for a pending append back to the ID that the client sent. It returns false
+// if id does not belong to a pending append.
 func (a *appends) clientID(id messages.ID) (messages.ID, bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -95,13 +97,14 @@ func (a *appends) clientID(id messages.ID) (messages.ID, bool) {
 	return p.clientID, ok
 }
 
-// release ends an append. It ignores the ids of other requests.
+// release forgets a pending append, which frees capacity for the next append. It ignores an unknown id.
 func (a *appends) release(id messages.ID) {
 	a.mu.Lock()
 	p := a.pending[id]
 	delete(a.pending, id)
 	a.bytes -= p.size
 	a.mu.Unlock()
+
 	if p.size > largeAppend {
 		<-a.large
 	}
@@ -113,14 +116,14 @@ func (a *appends) release(id messages.ID) {
 	}
 }
 
-// releaseAll ends the appends that are left when the bridge has ended.
+// releaseAll frees the capacity held by appends that never got a reply. Call it only after the bridge has stopped.
 func (a *appends) releaseAll() {
-	for id := range a.pending { // nobody else changes it any more
+	for id := range a.pending { // no lock is needed, because no other goroutine changes the map by now
 		a.release(id)
 	}
 }
 
-// waitForAll waits until no append is left, or done is closed.
+// waitForAll blocks until no append is pending, or until done is closed.
 func (a *appends) waitForAll(done <-chan struct{}) {
 	for count, _ := a.size(); count > 0; count, _ = a.size() {
 		select {

@@ -8,9 +8,9 @@
 // # Files
 //
 //	gateway.go   Gateway: its settings, its listener and its log
-//	nodes.go     the connection string, and the node for the next client
+//	nodes.go     the connection string, and the choice of a node for each client
 //	gossip.go    the reply to GET /gossip, for clients that discover their node
-//	session.go   one client: its heartbeats, its deadlines and its end
+//	session.go   one client: its heartbeats, its timeouts and its shutdown
 //	requests.go  the frames from a client, and their limits
 //	appends.go   the appends that wait for their replies
 //	replies.go   the frames to a client

@@ -24,14 +24,14 @@ import (
 type Config struct {
 	Target           string // a connection string for gRPC, without a login
 	MaxConnections   int
-	MaxSubscriptions int // of one connection
+	MaxSubscriptions int // the limit for each connection
 
 	TLS    *tls.Config  // optional: the certificate for clients
 	Logger *slog.Logger // optional
 	// Dial is optional. It opens the connections to the server.
 	Dial func(ctx context.Context, network, addr string) (net.Conn, error)
 
-	// Gossip is optional. Serve answers GET /gossip on it, and closes it.
+	// Gossip is an optional second listener. Serve answers GET /gossip on it, and closes it before returning.
 	Gossip net.Listener
 	// AdvertiseHost and AdvertisePort are optional. The gossip advertises them instead of the listen address.
 	AdvertiseHost string
@@ -42,10 +42,10 @@ type Config struct {
 type Gateway struct {
 	cfg      Config
 	nodes    *nodes
-	instance uuid.UUID     // in the gossip
-	large    chan struct{} // has a value for each large append that is in memory
+	instance uuid.UUID     // identifies this gateway in its gossip replies
+	large    chan struct{} // a semaphore that limits the large appends in memory, across all clients
 
-	warnings *throttle.Limiter // by message
+	warnings *throttle.Limiter // limits how often each warning is logged
 }
 
 // New returns a gateway without connecting yet. Its errors concern the connection string and never contain a password.
@@ -56,6 +56,7 @@ func New(cfg Config) (*Gateway, error) {
 	if cfg.Dial == nil {
 		cfg.Dial = pinned.Dial
 	}
+
 	n, err := newNodes(&cfg)
 	if err != nil {
 		return nil, err
@@ -82,10 +83,10 @@ func (g *Gateway) Check(ctx context.Context) error {
 	return nil
 }
 
-// acceptPause is how long Serve waits after Accept has failed, for example because the process has too many open files.
+// acceptPause is the delay before a failed Accept is retried. Accept can fail when too many files are open.
 const acceptPause = 100 * time.Millisecond
 
-// errStopping is why sessions end when Serve does.
+// errStopping is the reason that is logged for the clients that are disconnected by a shutdown.
 var errStopping = errors.New("the gateway is shutting down")
 
 // Serve serves the clients of l until ctx is done. It then closes l, waits up to drainTime for the replies to pending
@@ -96,6 +97,7 @@ func (g *Gateway) Serve(ctx context.Context, l net.Listener) error {
 	if g.cfg.TLS != nil {
 		l = secure.Listen(l, secure.AtLeast12(g.cfg.TLS))
 	}
+
 	running, stop := context.WithCancelCause(context.WithoutCancel(ctx))
 	defer context.AfterFunc(ctx, func() { stop(errStopping) })()
 	var goroutines sync.WaitGroup
@@ -103,6 +105,7 @@ func (g *Gateway) Serve(ctx context.Context, l net.Listener) error {
 		<-running.Done()
 		_ = l.Close()
 	})
+
 	var gossipErr error
 	if gossip := g.cfg.Gossip; gossip != nil {
 		g.cfg.Logger.LogAttrs(ctx, slog.LevelInfo, "gossip started", slog.String("listen", gossip.Addr().String()))
@@ -115,6 +118,7 @@ func (g *Gateway) Serve(ctx context.Context, l net.Listener) error {
 			stop(errStopping)
 		})
 	}
+
 	err := g.accept(running, l, &goroutines, g.serve)
 	stop(errStopping)
 	goroutines.Wait()
@@ -122,12 +126,13 @@ func (g *Gateway) Serve(ctx context.Context, l net.Listener) error {
 	return errors.Join(err, gossipErr)
 }
 
+// accept runs serve in a new goroutine for each connection to l, until ctx is done or l is closed.
 func (g *Gateway) accept(ctx context.Context, l net.Listener, goroutines *sync.WaitGroup, serve func(context.Context, net.Conn)) error {
-	slots := make(chan struct{}, g.cfg.MaxConnections) // has a value for each connection
+	slots := make(chan struct{}, g.cfg.MaxConnections) // a semaphore with one slot per open connection
 	for ctx.Err() == nil {
 		nc, err := l.Accept()
 		switch {
-		case err == nil && len(slots) < cap(slots): // only this goroutine adds values
+		case err == nil && len(slots) < cap(slots): // no other goroutine takes slots, so the send cannot block
 			slots <- struct{}{}
 			goroutines.Go(func() {
 				serve(ctx, nc)
@@ -147,10 +152,11 @@ func (g *Gateway) accept(ctx context.Context, l net.Listener, goroutines *sync.W
 	return nil
 }
 
-// warnInterval is how often the log has the same warning at most. Clients repeat a failed attempt many times a second.
+// warnInterval is the minimum time between two warnings with the same message. Without it, a client that retries many
+// times a second would flood the log.
 const warnInterval = 10 * time.Second
 
-// warn logs a warning, unless it has just done so. message must be a constant.
+// warn logs a warning, unless the same message was logged recently. message must be a constant.
 func (g *Gateway) warn(ctx context.Context, message string, attributes ...slog.Attr) {
 	if g.warnings.Allow(message) {
 		g.cfg.Logger.LogAttrs(ctx, slog.LevelWarn, message, attributes...) //nolint:sloglint // the callers pass constants

@@ -18,13 +18,14 @@ import (
 	"github.com/goeventstore/eventstore/internal/base/secure"
 )
 
-// A client with discover:// or gossip seeds asks for GET /gossip, and connects to the TCP port of the best member. The gateway
-// replies with itself as the only member, because it finds the leader on its own.
+// A client that uses discover:// or gossip seeds sends GET /gossip to list the cluster's members, and connects to the
+// best member's TCP port. The gateway lists only itself, because it finds the leader on the client's behalf.
 
-// maxGossipRequest is the limit for the bytes of a request.
+// maxGossipRequest is the maximum size of an HTTP request to the gossip port, in bytes.
 const maxGossipRequest = 16 << 10
 
-// member has the keys that TCP clients read. Those up to 5.0 know the first pair for HTTP, and later ones the second.
+// member describes a cluster node in a gossip reply, with the fields that TCP clients read. The HTTP address appears
+// twice, because clients up to 5.0 read externalHttp* and later clients read httpEndPoint*.
 type member struct {
 	InstanceID            uuid.UUID `json:"instanceId"`
 	TimeStamp             time.Time `json:"timeStamp"`
@@ -39,7 +40,8 @@ type member struct {
 	HTTPEndPointPort      int       `json:"httpEndPointPort"`
 }
 
-// gossip returns the document for a request that has arrived at the address reached. tcp is the address for TCP clients.
+// gossip builds the JSON reply to GET /gossip, which lists the gateway as the cluster's only member. tcp is where the
+// gateway listens for TCP clients, and reached is the local address on which the HTTP request arrived.
 func (g *Gateway) gossip(tcp, reached net.Addr) []byte {
 	tcpHost, tcpPort := split(tcp)
 	httpHost, httpPort := split(reached)
@@ -47,32 +49,35 @@ func (g *Gateway) gossip(tcp, reached net.Addr) []byte {
 		tcpHost = httpHost
 	}
 	httpHost = cmp.Or(g.cfg.AdvertiseHost, httpHost)
+
 	m := member{
 		InstanceID: g.instance, TimeStamp: time.Now().UTC().Truncate(time.Second), IsAlive: true,
-		State: "Master", // all clients know it, and old ones refuse a document with Leader
-		// .NET clients need this port also with TLS.
+		State: "Master", // every client accepts this name, whereas old clients reject "Leader"
+		// .NET clients need the plain TCP port to be set even when they use TLS.
 		ExternalTCPIP: cmp.Or(g.cfg.AdvertiseHost, tcpHost), ExternalTCPPort: cmp.Or(g.cfg.AdvertisePort, tcpPort),
 		ExternalHTTPIP: httpHost, ExternalHTTPPort: httpPort, HTTPEndPointIP: httpHost, HTTPEndPointPort: httpPort,
 	}
 	if g.cfg.TLS != nil {
 		m.ExternalSecureTCPPort = m.ExternalTCPPort
 	}
-	document, _ := json.Marshal(map[string][]member{"members": {m}}) // no field can be wrong
+
+	document, _ := json.Marshal(map[string][]member{"members": {m}}) // these fields always encode
 	return document
 }
 
 func split(addr net.Addr) (host string, port int) {
-	host, digits, _ := net.SplitHostPort(addr.String()) // it is the address of a socket
+	host, digits, _ := net.SplitHostPort(addr.String()) // a socket's address always parses
 	port, _ = strconv.Atoi(digits)
 	return host, port
 }
 
-// serveGossip answers one HTTP request, and closes the connection. A gateway with a certificate takes both HTTP and HTTPS,
-// because old clients ask without TLS even if they use it for TCP.
+// serveGossip answers one HTTP request on the gossip port, and closes the connection.
 func (g *Gateway) serveGossip(ctx context.Context, socket net.Conn, tcp net.Addr) {
 	defer socket.Close() //nolint:errcheck // the client asks again
 	defer context.AfterFunc(ctx, func() { _ = socket.Close() })()
-	_ = socket.SetDeadline(time.Now().Add(clientTimeout)) // if it fails, so does Read
+	_ = socket.SetDeadline(time.Now().Add(clientTimeout)) // if this fails, the first read fails too
+
+	// Always accept plain HTTP too. Old clients fetch gossip without TLS, even if they use TLS for the TCP protocol.
 	nc, isTLS, err := secure.Sniff(socket)
 	if err != nil {
 		return
@@ -80,6 +85,7 @@ func (g *Gateway) serveGossip(ctx context.Context, socket net.Conn, tcp net.Addr
 	if isTLS && g.cfg.TLS != nil {
 		nc = secure.Server(nc, secure.AtLeast12(g.cfg.TLS))
 	}
+
 	var body []byte
 	status, kind := http.StatusOK, "text/plain"
 	switch request, err := http.ReadRequest(bufio.NewReader(io.LimitReader(nc, maxGossipRequest))); {
@@ -90,12 +96,13 @@ func (g *Gateway) serveGossip(ctx context.Context, socket net.Conn, tcp net.Addr
 	default:
 		kind, body = "application/json; charset=utf-8", g.gossip(tcp, socket.LocalAddr())
 	}
+
 	reply := http.Response{
 		StatusCode: status, ProtoMajor: 1, ProtoMinor: 1, Close: true, Header: http.Header{"Content-Type": {kind}},
 		ContentLength: int64(len(body)), Body: io.NopCloser(bytes.NewReader(body)),
 	}
 	out := bufio.NewWriter(nc)
 	if reply.Write(out) == nil {
-		_ = out.Flush() // the client asks again
+		_ = out.Flush() // if the reply is lost, the client retries
 	}
 }

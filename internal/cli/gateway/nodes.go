@@ -17,23 +17,25 @@ import (
 )
 
 const (
-	// maxCalls is how many requests of a client the bridge serves at a time, beside appends and subscriptions. Reads count separately.
+	// maxCalls limits how many of a client's requests run concurrently. Appends and subscriptions do not count, and
+	// reads are counted separately.
 	maxCalls = 16
-	// callBuffer is how many bytes the node may send for one read or subscription before the client takes them.
+	// callBuffer is how many bytes the server may send ahead of a slow client, for each read or subscription.
 	callBuffer = 256 << 10
 )
 
-// nodes finds the node for each new client.
+// nodes chooses the server node that each new client is connected to.
 type nodes struct {
 	options target.Options
-	gossip  *cluster.Gossip          // nil if the target is a single node
-	leader  atomic.Pointer[redirect] // the last one of a single node, or nil
+	gossip  *cluster.Gossip          // nil if the connection string names a single node
+	leader  atomic.Pointer[redirect] // without gossip: the leader that we were last redirected to, or nil
 }
 
-// redirect is the leader that a node has named.
+// redirect records where the leader is, according to a node that replied "not the leader".
 type redirect struct {
-	addr      string
-	instances []uuid.UUID // of that node's cluster. The address can pass to a server of another one, which does not list them
+	addr string
+	// instances identifies the cluster's members, so that we notice if addr is reassigned to a different cluster.
+	instances []uuid.UUID
 }
 
 func newNodes(cfg *Config) (*nodes, error) {
@@ -41,6 +43,7 @@ func newNodes(cfg *Config) (*nodes, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	n := new(nodes)
 	o := &n.options
 	o.Target, o.Dial, o.Logger = t.String(), cfg.Dial, cfg.Logger
@@ -57,6 +60,7 @@ func newNodes(cfg *Config) (*nodes, error) {
 	case o.ReadOnly:
 		return nil, errors.New("remove readOnly: the gateway forwards writes, and only the server can reject them")
 	}
+
 	if o.TargetTLS.On {
 		if o.TLS, err = o.TargetTLS.Config(); err != nil {
 			return nil, err
@@ -70,12 +74,11 @@ func newNodes(cfg *Config) (*nodes, error) {
 	return n, nil
 }
 
-// dial connects to the leader, as far as it is known, and returns its address. log is for the bridge.
-//
-// A leader that a node has named gets a quarter of the timeout. Only the nodes may be able to reach that address, while
-// the target is a load balancer that leads to the leader.
+// dial connects to the presumed leader, and returns a new bridge and the node's address. The bridge logs to log.
 func (n *nodes) dial(ctx context.Context, log *slog.Logger) (b *bridge.Bridge, addr string, err error) {
 	if named := n.leader.Load(); named != nil {
+		// Give the advertised leader only a quarter of the timeout. Its address may be reachable only inside the
+		// cluster, while the connection string names a load balancer that does reach the leader.
 		limited, cancel := context.WithTimeout(ctx, n.options.Timeout/4)
 		defer cancel()
 		b, err = n.dialAddr(limited, named.addr, named.instances, log)
@@ -85,6 +88,7 @@ func (n *nodes) dial(ctx context.Context, log *slog.Logger) (b *bridge.Bridge, a
 		n.leader.CompareAndSwap(named, nil)
 		n.options.Logger.LogAttrs(ctx, slog.LevelWarn, "cannot reach the advertised leader; falling back to the connection string", slog.Any("err", err))
 	}
+
 	if addr, err = n.options.Resolver.Resolve(ctx); err != nil {
 		return nil, "", err
 	}
@@ -104,6 +108,7 @@ func (n *nodes) dialAddr(ctx context.Context, addr string, instances []uuid.UUID
 	if o.LoadTLS != nil {
 		cfg.TLS = o.LoadTLS()
 	}
+
 	b, err := bridge.Dial(ctx, cfg)
 	if err != nil {
 		return nil, fmt.Errorf("connect to %s: %w", addr, err)
@@ -111,7 +116,8 @@ func (n *nodes) dialAddr(ctx context.Context, addr string, instances []uuid.UUID
 	return b, nil
 }
 
-// notLeader records that a node does not lead. The address of the leader is "" if the node has named none.
+// notLeader records that the node at addr is not the leader, so that the next client can be sent elsewhere. leader.addr
+// is empty if the node did not name a leader.
 func (n *nodes) notLeader(addr string, leader redirect) {
 	switch {
 	case n.gossip != nil:

@@ -16,9 +16,10 @@ import (
 
 var errNotLeader = errors.New("the node is not the leader")
 
-// Write sends the frames of the bridge to the client. The bridge writes only whole frames, without credentials.
+// Write sends the bridge's replies to the client, and rewrites those that a third-party client would not understand. b
+// must consist of whole frames without credentials, which is all that the bridge writes.
 func (s *session) Write(b []byte) (int, error) {
-	var out []byte // what the client gets for b[:done]
+	var out []byte // the rewritten version of b[:done]
 	var answered []messages.ID
 	var done, end int
 	for start := 0; start < len(b); start = end {
@@ -27,17 +28,21 @@ func (s *session) Write(b []byte) (int, error) {
 		if err != nil {
 			return 0, err
 		}
+
 		changed := !s.wide.Load() && narrow(&f)
-		if f.Command == messages.NotAuthenticated { // some clients have no type for this error, so programs compare the text
+		// Use a real server's exact text. Some clients have no type for this error, so applications compare the text.
+		if f.Command == messages.NotAuthenticated {
 			f.Body, changed = []byte("Not Authenticated"), true
 		}
 		if id, ok := s.appends.clientID(f.ID); ok {
 			answered, f.ID, changed = append(answered, f.ID), id, true
 		}
+
 		if s.endIfNotLeader(&f) {
 			out, done = append(out, b[done:start]...), end
 		} else if changed {
-			out, _ = messages.AppendFrame(append(out, b[done:start]...), f.ID, nil, messages.Raw(f.Command, f.Body)) // it is small, or no larger than before
+			// Encoding cannot hit the size limit, because a rewritten frame is either small or no larger than before.
+			out, _ = messages.AppendFrame(append(out, b[done:start]...), f.ID, nil, messages.Raw(f.Command, f.Body))
 			done = end
 		}
 	}
@@ -46,6 +51,7 @@ func (s *session) Write(b []byte) (int, error) {
 	} else {
 		out = append(out, b[done:]...)
 	}
+
 	err := s.write(out)
 	for _, id := range answered {
 		s.appends.release(id)
@@ -56,8 +62,9 @@ func (s *session) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-// endIfNotLeader ends the session if a reply says that the node does not lead. The client must not get such a reply,
-// because it would connect to the HTTP port of the leader. It repeats the request on its next connection.
+// endIfNotLeader reports whether f is a "not the leader" reply, and if so disconnects the client. The client then
+// reconnects and resends its request. The caller must drop the reply, which would redirect the client to the leader's
+// HTTP port.
 func (s *session) endIfNotLeader(f *messages.Frame) bool {
 	if f.Command != messages.NotHandled {
 		return false
@@ -66,17 +73,19 @@ func (s *session) endIfNotLeader(f *messages.Frame) bool {
 	if proto.Unmarshal(f.Body, &m) != nil || m.GetReason() != pb.NotHandled_NotLeader {
 		return false
 	}
+
 	var info pb.LeaderInfo
 	leader := redirect{instances: s.bridge.Instances()}
 	if proto.Unmarshal(m.GetAdditionalInfo(), &info) == nil && info.GetHttpAddress() != "" {
 		leader.addr = net.JoinHostPort(info.GetHttpAddress(), strconv.Itoa(int(info.GetHttpPort())))
 	}
+
 	s.g.nodes.notLeader(s.node, leader)
 	s.end(errNotLeader)
 	return true
 }
 
-// numbered has the replies that can have the number of a tombstone.
+// numbered lists the replies that can contain the event number of a tombstone, each with its protobuf type.
 var numbered = map[messages.Command]proto.Message{
 	messages.ReadEventCompleted:                        (*pb.ReadEventCompleted)(nil),
 	messages.ReadStreamEventsForwardCompleted:          (*pb.ReadStreamEventsCompleted)(nil),
@@ -91,20 +100,22 @@ var numbered = map[messages.Command]proto.Message{
 	messages.PersistentSubscriptionStreamEventAppeared: (*pb.PersistentSubscriptionStreamEventAppeared)(nil),
 }
 
-// encodedDeleted is the number of a tombstone as protobuf encodes it.
+// encodedDeleted is a tombstone's event number in protobuf encoding. Searching for it avoids decoding every reply.
 var encodedDeleted = binary.AppendUvarint(nil, uint64(messages.DeletedNumber))
 
-// narrow gives a reply the number that a tombstone has for clients with 32-bit event numbers. All other numbers have
-// the same bytes for both kinds of client. It reports whether it has replaced the body.
+// narrow adapts a reply for a client with 32-bit event numbers, and reports whether it replaced the body. Only a
+// tombstone's number has to change, because all other numbers are encoded the same in 32 and 64 bits.
 func narrow(f *messages.Frame) bool {
 	kind := numbered[f.Command]
 	if kind == nil || headSize-prefixSize+len(f.Body) > messages.MaxFrame || !bytes.Contains(f.Body, encodedDeleted) {
 		return false
 	}
+
 	m := kind.ProtoReflect().New()
 	if (messages.Reply{Command: f.Command, Body: f.Body}).Unmarshal(m.Interface()) != nil {
 		return false
 	}
+
 	narrowFields(m)
 	body, err := proto.MarshalOptions{AllowPartial: true}.Marshal(m.Interface())
 	if err == nil {
@@ -113,11 +124,12 @@ func narrow(f *messages.Frame) bool {
 	return err == nil
 }
 
-// narrowFields changes each field with the number of a tombstone. No position or time is so large.
+// narrowFields replaces each 64-bit tombstone number in m with the 32-bit equivalent. It can safely check every int64
+// field, because no position or timestamp is that large.
 func narrowFields(m protoreflect.Message) {
 	m.Range(func(field protoreflect.FieldDescriptor, v protoreflect.Value) bool {
 		switch {
-		case field.IsList(): // these replies have only lists of events
+		case field.IsList(): // every list in these replies holds events, so each element is a message
 			for i := range v.List().Len() {
 				narrowFields(v.List().Get(i).Message())
 			}

@@ -17,89 +17,100 @@ import (
 )
 
 const (
-	maxAppend  = 17 << 20  // bytes of the frame of an append. The largest event of a server fits
-	maxRequest = 128 << 10 // bytes of each other frame
-	maxEvents  = 100_000   // of an append. An empty event has 2 bytes in a frame, and about 100 in memory
+	maxAppend  = 17 << 20  // the byte limit for an append request; a server's largest event fits
+	maxRequest = 128 << 10 // the byte limit for any request other than an append
+	maxEvents  = 100_000   // the event limit for an append; even an empty 2-byte event uses about 100 bytes of memory
 )
 
-// The parts of a frame before its credentials and its body.
+// A frame starts with a fixed-size header: a length prefix, a command byte, a flags byte and a correlation ID.
 const (
 	prefixSize = 4
 	headSize   = prefixSize + 2 + len(messages.ID{})
 )
 
-// head is the beginning of a frame.
+// head is a decoded frame header. It lets us check a request's size before reading the request into memory.
 type head struct {
 	command messages.Command
 	flags   byte
 	id      messages.ID
-	size    int // of the rest
+	size    int // the number of bytes that follow the header
 }
 
 const flagCredentials = 0x01
 
-// Read gives the bridge the requests of the client, one at a time. So the bridge has begun to serve all earlier
-// requests when the session checks the next one.
+// Read passes the client's requests to the bridge, never more than one per call. This way, the bridge has started every
+// earlier request by the time we check the next request against the limits.
 func (s *session) Read(b []byte) (int, error) {
 	for len(s.unread) == 0 {
 		if s.unread = nil; cap(s.request) > maxRequest {
 			s.request = nil
 		}
 		if err := s.readRequest(); s.ctx.Err() != nil && len(s.unread) == 0 {
-			_, _ = io.Copy(io.Discard, s.in) // until drain or the client closes the connection
+			_, _ = io.Copy(io.Discard, s.in) // discard further requests until either side closes the connection
 			return 0, context.Cause(s.ctx)
 		} else if err != nil {
 			return 0, err
 		}
 	}
+
 	n := copy(b, s.unread)
 	s.unread = s.unread[n:]
 	return n, nil
 }
 
-// peekHead waits for the head of the next frame, and leaves it in s.in.
+// peekHead waits for the header of the next frame, and decodes it without consuming it.
 func (s *session) peekHead() (head, error) {
 	b, err := s.in.Peek(prefixSize)
 	if err != nil {
 		return head{}, err
 	}
+
 	size := int64(binary.LittleEndian.Uint32(b)) + prefixSize - int64(headSize)
 	if size < 0 || size > messages.MaxFrame {
 		b, _ = s.in.Peek(s.in.Buffered())
-		_, err = messages.NewReader(bytes.NewReader(b), 0).Next() // its error names the protocol that the client seems to use
+		// The length is invalid. Use the frame parser's error, which names the protocol that the client seems to speak.
+		_, err = messages.NewReader(bytes.NewReader(b), 0).Next()
 		return head{}, err
 	}
+
 	if b, err = s.in.Peek(headSize); err != nil {
 		return head{}, err
 	}
 	return head{messages.Command(b[prefixSize]), b[prefixSize+1], messages.ID(b[prefixSize+2:]), int(size)}, nil
 }
 
-// readRequest reads a frame. It answers the frame itself, or leaves it in s.unread for the bridge.
+// readRequest reads one request from the client and checks it. An accepted request is left in s.unread, to be forwarded
+// to the server. The gateway answers a rejected request itself.
 func (s *session) readRequest() error {
 	h, err := s.peekHead()
 	if err != nil {
 		return err
 	}
-	_, _ = s.in.Discard(headSize) // the bytes are in the buffer
+	_, _ = s.in.Discard(headSize) // cannot fail, because the header is already buffered
+
 	id, limit := h.id, maxRequest
 	if h.command == messages.WriteEvents {
 		limit = maxAppend
 	}
-	if h.size > limit { // the connection stays open, or the client would send the request again
+	// Skip an oversized request and reply with an error. If we disconnected, the client would just resend it.
+	if h.size > limit {
 		if _, err := s.in.Discard(h.size); err != nil {
 			return err
 		}
 		return s.refuse(h.id, tcpext.TooLarge.Text(fmt.Sprintf("%s is %d bytes long, but the gateway allows at most %d", h.command, h.size, limit)))
 	}
+
 	if isDelete := h.command == messages.DeleteStream; isDelete || h.command == messages.WriteEvents {
 		if id, err = s.appends.add(s.ctx, h.id, h.size, isDelete); err != nil {
 			return err
 		}
 	}
+
 	f, err := s.readRest(h, id)
 	passes := false
-	if err == nil && s.ctx.Err() == nil { // after add, so that drain waits for each append that passes
+	// Check for shutdown only after registering the append. Otherwise, a shutdown could miss a forwarded append and
+	// close the connection before its reply.
+	if err == nil && s.ctx.Err() == nil {
 		passes, err = s.check(h.id, &f)
 	}
 	if passes {
@@ -110,15 +121,16 @@ func (s *session) readRequest() error {
 	return err
 }
 
-// readRest reads a frame into s.request, with the correlation id for the bridge.
-//
-// A frame without credentials gets those of the last Authenticate, as on a server: at once, and also if they are wrong.
-// Otherwise a client with a wrong password would go on as an anonymous one.
+// readRest reads the part of a frame that follows header h. It rebuilds the whole frame in s.request, with id as the
+// correlation ID.
 func (s *session) readRest(h head, id messages.ID) (messages.Frame, error) {
+	// A request without credentials inherits them from the last Authenticate, as on a real server. They apply
+	// immediately, even if they are wrong. Otherwise, a client with a wrong password would continue anonymously.
 	var login []byte
 	if h.flags&flagCredentials == 0 && h.command != messages.Authenticate {
 		login = s.login
 	}
+
 	b := messages.AppendFrameStart(s.request[:0], h.command, id, login)
 	b[prefixSize+1] |= h.flags
 	start := len(b)
@@ -126,11 +138,13 @@ func (s *session) readRest(h head, id messages.ID) (messages.Frame, error) {
 	if _, err := io.ReadFull(s.in, b[start:]); err != nil {
 		return messages.Frame{}, fmt.Errorf("read the rest of %s: %w", h.command, err)
 	}
-	s.request, _ = messages.EndFrame(b, 0) // maxAppend is far below the limit
+
+	s.request, _ = messages.EndFrame(b, 0) // cannot fail: our size limits are far below the protocol's
 	return messages.ParseFrame(s.request[prefixSize:])
 }
 
-// check reports whether the bridge gets a request. If not, it answers the request. id is the one of the client.
+// check reports whether a request may be forwarded to the server. If not, it sends the client an error reply under the
+// client's correlation ID id, or returns an error that closes the connection.
 func (s *session) check(id messages.ID, f *messages.Frame) (passes bool, err error) {
 	switch {
 	case f.Trusted:
@@ -146,7 +160,7 @@ func (s *session) check(id messages.ID, f *messages.Frame) (passes bool, err err
 		}
 	case f.Command == messages.WriteEvents && countEvents(f.Body) > maxEvents:
 		return false, s.refuse(id, tcpext.TooLarge.Text(fmt.Sprintf("the gateway allows at most %d events in an append", maxEvents)))
-	case f.Command == messages.TransactionStart: // the bridge refuses it
+	case f.Command == messages.TransactionStart: // only log it here, because the bridge sends the rejection
 		s.logRefusal(tcpext.Unsupported.Text("transactions"))
 	case !s.bridge.HasCapacityFor(f.Command, s.g.cfg.MaxSubscriptions):
 		return false, s.refuse(id, fmt.Sprintf("the gateway allows at most %d subscriptions per connection; raise --max-subscriptions", s.g.cfg.MaxSubscriptions))
@@ -154,6 +168,7 @@ func (s *session) check(id messages.ID, f *messages.Frame) (passes bool, err err
 	return true, nil
 }
 
+// countEvents counts the events in an encoded append request without decoding them.
 func countEvents(body []byte) (n int) {
 	for f := (wire.Fields{Rest: body}); f.Next(); {
 		if f.Is(3, wire.Text) {
@@ -163,7 +178,7 @@ func countEvents(body []byte) (n int) {
 	return n
 }
 
-// refuse answers a request that is beyond a limit.
+// refuse logs that a request exceeds one of the gateway's limits, and sends the client a BadRequest reply.
 func (s *session) refuse(id messages.ID, reason string) error {
 	s.logRefusal(reason)
 	return s.send(id, messages.BadRequest, reason)

@@ -23,16 +23,16 @@ import (
 )
 
 const (
-	// heartbeatInterval is how often a client gets a heartbeat, whatever else happens. While the bridge waits for the node,
-	// nobody answers the heartbeats of the client, and official clients give up after 2.25 s without a frame.
+	// heartbeatInterval is how often we send each client a heartbeat, even on a busy connection. Official clients
+	// disconnect after 2.25 s without a frame, and their own heartbeats go unanswered while we wait for the server.
 	heartbeatInterval = 1500 * time.Millisecond
-	// clientTimeout is how long a client may send nothing, and how long it may take to read writeSize bytes.
+	// clientTimeout is how long a client may stay silent, or take to read one chunk of data, before we disconnect it.
 	clientTimeout = 10 * time.Second
-	writeSize     = 64 << 10
-	// drainTime is how long a session that ends waits for the replies to its appends.
+	writeSize     = 64 << 10 // the size of a chunk; each chunk gets its own write deadline
+	// drainTime is how long a closing connection stays open to deliver the replies to its pending appends.
 	drainTime = 5 * time.Second
-	// lingerTime is how long it then waits for the client to close the connection. Closing a socket that has unread
-	// requests resets the connection, and the client may lose replies that it has not read yet.
+	// lingerTime is how long we wait after our last reply for the client to close the connection. If we closed it
+	// first, unread requests would cause a TCP reset, and the client could lose replies that it has not read yet.
 	lingerTime = time.Second
 )
 
@@ -42,35 +42,38 @@ var (
 	errClosed     = errors.New("the bridge closed the connection")
 )
 
-// session is the connection of a client, as its bridge sees it.
+// session wraps one client's connection, so that the gateway can check requests and rewrite replies. The bridge, which
+// translates the requests to gRPC, uses it in place of the socket.
 type session struct {
 	net.Conn
 	g      *Gateway
 	bridge *bridge.Bridge
-	node   string // the address of the node
+	node   string // the address of the server node that handles this client's requests
 
 	ctx     context.Context //nolint:containedctx // when it ends, the bridge gets no further request
 	end     context.CancelCauseFunc
 	appends *appends
-	wide    atomic.Bool // the client has event numbers with 64 bits
+	wide    atomic.Bool // whether the client uses 64-bit event numbers rather than 32-bit
 
-	excusedUntil atomic.Pointer[time.Time] // the client may be silent until then; nil before the first large reply
+	// excusedUntil extends the read timeout while a client downloads a large reply. It is nil until first needed.
+	excusedUntil atomic.Pointer[time.Time]
 
-	// Only Read uses these.
+	// These fields need no lock, because only Read uses them.
 	in      *bufio.Reader
-	login   []byte // the credentials of the last Authenticate, as a frame has them
-	request []byte // the last frame for the bridge
-	unread  []byte // its rest
+	login   []byte // the encoded credentials from the client's last Authenticate request
+	request []byte // the most recent request, encoded for the bridge
+	unread  []byte // the part of the request that the bridge has not read yet
 
-	turn chan struct{} // has a value while a goroutine writes; guards shut
-	shut bool          // nothing more is written
+	turn chan struct{} // a mutex that serializes writes to the socket, and guards shut
+	shut bool          // once set, all further writes are discarded
 }
 
-// serve serves a client until its connection ends, and logs why.
+// serve forwards one client's requests to the server until the connection closes, and then logs why it closed.
 func (g *Gateway) serve(ctx context.Context, nc net.Conn) {
 	s := &session{Conn: nc, g: g, appends: newAppends(g.large), turn: make(chan struct{}, 1)}
 	s.in = bufio.NewReader(timedReader{s})
 	s.ctx, s.end = context.WithCancelCause(ctx)
+
 	var goroutines sync.WaitGroup
 	defer goroutines.Wait()
 	defer s.appends.releaseAll()
@@ -78,7 +81,8 @@ func (g *Gateway) serve(ctx context.Context, nc net.Conn) {
 	goroutines.Go(s.sendHeartbeats)
 	client := slog.String("client", nc.RemoteAddr().String())
 
-	// The node gets no connection for a port that is only checked, or for another protocol.
+	// Wait for a valid frame header before dialing the server. Otherwise, port checks and clients of other protocols
+	// would each cost a server connection.
 	stop := context.AfterFunc(ctx, func() { _ = s.Close() })
 	_, err := s.peekHead()
 	if stop(); err != nil {
@@ -87,6 +91,7 @@ func (g *Gateway) serve(ctx context.Context, nc net.Conn) {
 		}
 		return
 	}
+
 	s.bridge, s.node, err = g.nodes.dial(s.ctx, g.cfg.Logger.With(client)) //nolint:contextcheck // s.ctx is made from ctx
 	if err != nil {
 		if s.ctx.Err() == nil {
@@ -96,10 +101,12 @@ func (g *Gateway) serve(ctx context.Context, nc net.Conn) {
 	}
 	node := slog.String("node", s.node)
 	g.cfg.Logger.LogAttrs(ctx, slog.LevelInfo, "client connected", client, node)
-	served := make(chan struct{}) // closed when the bridge has ended
+
+	served := make(chan struct{}) // closed when the bridge has stopped
 	goroutines.Go(func() { s.drain(served) })
 	err = s.bridge.Serve(s) //nolint:contextcheck // drain ends it
 	close(served)
+
 	if cause := context.Cause(s.ctx); !errors.Is(cause, errClosed) { //nolint:contextcheck // s.ctx is made from ctx
 		err = cause
 	}
@@ -112,41 +119,46 @@ func (g *Gateway) serve(ctx context.Context, nc net.Conn) {
 	g.cfg.Logger.LogAttrs(ctx, level, "client disconnected", client, node, slog.String("reason", reason))
 }
 
-// Close closes the socket at once.
+// Close closes the socket immediately, without waiting for pending replies.
 func (s *session) Close() error {
 	s.end(errClosed)
 	return s.Conn.Close()
 }
 
-// drain waits until the session begins to end. It lets the client get the replies to its appends, so that the client
-// need not repeat them, and then ends the bridge.
+// drain shuts the connection down gracefully once the session is canceled. It lets the replies to pending appends reach
+// the client first, so that the client does not have to resend those appends.
 func (s *session) drain(served <-chan struct{}) {
 	<-s.ctx.Done()
 	cause := context.Cause(s.ctx)
 	defer s.bridge.Close(cause)
-	late := time.AfterFunc(drainTime, func() { s.bridge.Close(cause) }) // it also ends a write that has the turn
+	late := time.AfterFunc(drainTime, func() { s.bridge.Close(cause) }) // this also unblocks a stalled write
 	defer late.Stop()
+
 	s.appends.waitForAll(served)
 	s.turn <- struct{}{}
 	s.shut = true
 	<-s.turn
+
 	if half, ok := s.Conn.(interface{ CloseWrite() error }); ok && half.CloseWrite() == nil {
 		late.Reset(lingerTime)
 		<-served
 	}
 }
 
-// sendHeartbeats runs until the session ends. It also ends a session whose appends keep their memory for too long.
+// sendHeartbeats sends the client periodic heartbeats until the session is canceled.
 func (s *session) sendHeartbeats() {
 	limit := appendTime + s.g.nodes.options.Timeout
 	ticker := time.NewTicker(heartbeatInterval)
 	defer ticker.Stop()
+
 	for {
 		select {
 		case <-s.ctx.Done():
 			return
 		case <-ticker.C:
 		}
+
+		// Disconnect a client whose append is stuck. Otherwise, the append would hold its memory forever.
 		if s.appends.hasOlder(limit) {
 			s.end(fmt.Errorf("no reply to an append within %s of its first byte", limit))
 		}
@@ -156,28 +168,31 @@ func (s *session) sendHeartbeats() {
 	}
 }
 
-// send sends a frame of the gateway itself.
+// send writes a frame that the gateway creates itself, such as a heartbeat or an error reply.
 func (s *session) send(id messages.ID, c messages.Command, text string) error {
-	frame, _ := messages.AppendFrame(nil, id, nil, messages.Raw(c, []byte(text))) // it is small
+	frame, _ := messages.AppendFrame(nil, id, nil, messages.Raw(c, []byte(text))) // a small frame always encodes
 	return s.write(frame)
 }
 
-// write sends whole frames.
+// write sends complete frames to the client. If that fails or times out, it closes the connection.
 func (s *session) write(frames []byte) error {
 	s.turn <- struct{}{}
 	defer func() { <-s.turn }()
 	if s.shut {
 		return nil
 	}
+
 	for part := range slices.Chunk(frames, writeSize) {
-		if len(frames) > writeSize { // the client gets no heartbeat that it could answer, so only its reading counts
+		// Heartbeats cannot get through during a long write, so the client has nothing to answer. Do not time it out
+		// for silence as long as it keeps reading.
+		if len(frames) > writeSize {
 			until := time.Now().Add(clientTimeout + heartbeatInterval)
 			s.excusedUntil.Store(&until)
 		}
-		_ = s.SetWriteDeadline(time.Now().Add(clientTimeout)) // if it fails, so does Write
+		_ = s.SetWriteDeadline(time.Now().Add(clientTimeout)) // if this fails, the Write below fails too
 		if _, err := s.Conn.Write(part); err != nil {
 			err = explain(err, errNotReading)
-			s.shut = true // the client may have a part of a frame
+			s.shut = true // a frame may be half written, so no other frame can follow
 			s.end(err)
 			_ = s.Conn.Close()
 			return err
@@ -186,12 +201,13 @@ func (s *session) write(frames []byte) error {
 	return nil
 }
 
-// timedReader fails when a client is silent. The time in which nobody reads does not count.
+// timedReader reads from a client's socket, and fails if the client stays silent for too long. Only time spent in Read
+// counts, so a client is not dropped because the gateway was too busy to read.
 type timedReader struct{ s *session }
 
 func (r timedReader) Read(b []byte) (int, error) {
 	for deadline := time.Now().Add(clientTimeout); ; {
-		_ = r.s.SetReadDeadline(deadline) // if it fails, so does Read
+		_ = r.s.SetReadDeadline(deadline) // if this fails, the Read below fails too
 		n, err := r.s.Conn.Read(b)
 		until := r.s.excusedUntil.Load()
 		if n > 0 || !errors.Is(err, os.ErrDeadlineExceeded) || until == nil || !until.After(deadline) {
@@ -201,12 +217,13 @@ func (r timedReader) Read(b []byte) (int, error) {
 	}
 }
 
-// explain returns the reason to log for an error of the socket. late is the one for a deadline.
+// explain turns a socket error into a disconnect reason for the log. For a timeout, it returns late.
 func explain(err, late error) error {
 	switch {
 	case errors.Is(err, os.ErrDeadlineExceeded):
 		return late
-	case sockerr.IsReset(err), errors.Is(err, syscall.EPIPE): // the client has ended with an unread heartbeat
+	// A client that closes with a heartbeat still unread causes a reset, so treat that as a normal disconnect.
+	case sockerr.IsReset(err), errors.Is(err, syscall.EPIPE):
 		return io.EOF
 	}
 	return err

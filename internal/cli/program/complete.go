@@ -10,18 +10,19 @@ import (
 	"github.com/alecthomas/kong"
 )
 
-// filesAnswer is printed instead of completions where the shell should offer files.
+// filesAnswer is the output that makes a completion script offer file names.
 const filesAnswer = "<files>"
 
 // Request describes the value that a shell wants to complete.
 type Request struct {
 	Command *kong.Node
-	Value   *kong.Value       // of a flag or an argument
+	Value   *kong.Value       // the flag or positional argument that is being completed
 	Prefix  string            // the part that has been typed so far
-	Given   map[string]string // the flags and arguments before it, by their names
+	Given   map[string]string // the values of the earlier flags and arguments, keyed by name
 }
 
-// Complete is like CompleteNames, for a program that completes only flag values.
+// Complete answers a request from a completion script, and reports whether args were such a request. It calls values
+// for the flag values that [CompleteNames] cannot complete itself.
 func Complete(parser *kong.Kong, args []string, values func(*kong.Flag) []string) bool {
 	return CompleteNames(parser, args, func(r Request) []string {
 		if r.Value.Flag == nil {
@@ -43,7 +44,8 @@ func CompleteNames(parser *kong.Kong, args []string, names func(Request) []strin
 	switch {
 	case len(args) >= 2 && args[0] == "__complete":
 		found, _ = complete(parser.Model.Node, args[1:], names)
-		found = slices.DeleteFunc(found, func(word string) bool { return escape(word, 0) != word }) // that of bash does not quote
+		// The old bash script does not quote its completions, so drop the words that would need quoting.
+		found = slices.DeleteFunc(found, func(word string) bool { return escape(word, 0) != word })
 	case len(args) >= 2 && args[0] == "__complete-words":
 		found, files = complete(parser.Model.Node, args[1:], names)
 	case len(args) == 3 && args[0] == "__complete-bash":
@@ -51,6 +53,7 @@ func CompleteNames(parser *kong.Kong, args []string, names func(Request) []strin
 	default:
 		return false
 	}
+
 	if files {
 		found = []string{filesAnswer}
 	}
@@ -60,11 +63,12 @@ func CompleteNames(parser *kong.Kong, args []string, names func(Request) []strin
 	return true
 }
 
-// complete returns what the last word can become, or that it is a file.
+// complete returns the completions for the last of words. If that word should be a file name, it sets files instead.
 func complete(root *kong.Node, words []string, names func(Request) []string) (found []string, files bool) {
 	r, onlyArguments := follow(root, words[:len(words)-1])
 	r.Prefix = words[len(words)-1]
-	var joined string // such as --flag=
+
+	var joined string // the "--flag=" to put back before each completion, if the word has that form
 	waiting := r.Value != nil && r.Value.Flag != nil
 	if !waiting && !onlyArguments && strings.HasPrefix(r.Prefix, "-") {
 		name, value, hasValue := strings.Cut(r.Prefix, "=")
@@ -77,6 +81,7 @@ func complete(root *kong.Node, words []string, names func(Request) []string) (fo
 		}
 		r.Value, r.Prefix, joined = flag.Value, value, name+"="
 	}
+
 	switch v := r.Value; {
 	case v == nil:
 		for _, child := range r.Command.Children {
@@ -94,16 +99,16 @@ func complete(root *kong.Node, words []string, names func(Request) []string) (fo
 	return offered(found, r.Prefix, joined), false
 }
 
-// follow returns the request for the word after words. Its Value is nil if no flag or argument can take that word.
-// onlyArguments reports that -- has ended the flags.
+// follow parses the words before the cursor to find out which command, flag or argument is being completed. r.Value is
+// nil if no flag or argument expects the next word. onlyArguments is true if "--" has ended the flags.
 func follow(root *kong.Node, words []string) (r Request, onlyArguments bool) {
 	r = Request{Command: root, Given: map[string]string{}}
-	var waiting *kong.Flag // for its value
+	var waiting *kong.Flag // the flag whose value comes next, if any
 	arguments := 0
 	for _, word := range words {
 		child := slices.IndexFunc(r.Command.Children, func(n *kong.Node) bool { return n.Name == word || slices.Contains(n.Aliases, word) })
 		switch {
-		case waiting != nil && word == "=": // older scripts for bash split --flag=value
+		case waiting != nil && word == "=": // our older bash scripts pass the "=" of --flag=value as its own word
 		case waiting != nil:
 			r.Given[waiting.Name], waiting = word, nil
 		case word == "--" && !onlyArguments:
@@ -121,10 +126,11 @@ func follow(root *kong.Node, words []string) (r Request, onlyArguments bool) {
 			r.Given[r.Command.Positional[arguments].Name] = word
 			arguments++
 		}
-		if r.Command.Name == "help" && r.Command.Parent == root { // its arguments are commands
+		if r.Command.Name == "help" && r.Command.Parent == root { // the arguments of help are command names
 			r.Command = root
 		}
 	}
+
 	if waiting != nil {
 		r.Value = waiting.Value
 	} else if arguments < len(r.Command.Positional) {
@@ -143,8 +149,8 @@ func findFlag(command *kong.Node, word string) *kong.Flag {
 	return nil
 }
 
-// offered returns the words that have a prefix, each after before. It leaves out those with characters that a terminal or a
-// shell may take for a command.
+// offered returns the words that start with prefix, and prepends before to each. It omits words with control
+// characters, because a terminal or shell could interpret them as commands.
 func offered(words []string, prefix, before string) (found []string) {
 	isCommand := func(r rune) bool { return unicode.IsControl(r) || unicode.Is(unicode.Bidi_Control, r) }
 	for _, word := range words {

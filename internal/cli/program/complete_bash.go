@@ -7,14 +7,16 @@ import (
 	"github.com/alecthomas/kong"
 )
 
-// completeForBash is complete for bash, which splits words also at : = and @, and neither removes nor adds quotes. The
-// results replace end, which is the end of line.
+// completeForBash returns the completions for a raw bash command line. They will replace end, a suffix of line.
+//
+// Bash needs special handling because it also splits words at ":", "=" and "@", and leaves all quoting to us.
 func completeForBash(root *kong.Node, line, end string, names func(Request) []string) (found []string, files bool) {
 	words, _ := splitLine(line)
 	start, isEnd := strings.CutSuffix(line, end)
 	if len(words) < 2 || !isEnd {
 		return nil, false
 	}
+
 	kept, quote := splitLine(start)
 	whole, files := complete(root, words[1:], names)
 	for _, word := range whole {
@@ -25,17 +27,17 @@ func completeForBash(root *kong.Node, line, end string, names func(Request) []st
 	return found, files
 }
 
-// specialInDoubleQuotes has the characters that a backslash escapes there.
+// specialInDoubleQuotes lists the characters that need a backslash inside double quotes in bash.
 const specialInDoubleQuotes = "$`\"\\"
 
-// splitLine returns the words of a line without their quotes, and the quote that is open at its end, or 0. It expands
-// nothing. After a space, the last word is empty.
+// splitLine splits a bash command line into unquoted words, without expanding anything. If the line ends with a
+// separating space, the last word is empty. quote is the quote character that is still open at the end, or 0.
 func splitLine(line string) (words []string, quote rune) {
 	var word strings.Builder
 	begun, escaped := false, false
 	for _, r := range line {
 		switch {
-		case escaped && r == '\n': // the line continues
+		case escaped && r == '\n': // a backslash before a newline continues the line
 			escaped = false
 			continue
 		case escaped:
@@ -65,13 +67,14 @@ func splitLine(line string) (words []string, quote rune) {
 	return append(words, word.String()), quote
 }
 
-// escape returns what to type for a string after the open quote, which may be 0.
+// escape escapes text so that bash reads it literally. quote is the quote character that is already open, or 0.
 func escape(text string, quote rune) string {
 	var b strings.Builder
 	for _, r := range text {
 		plain := r > unicode.MaxASCII || unicode.IsLetter(r) || unicode.IsDigit(r) || strings.ContainsRune("-_./,:=@+%", r)
 		switch {
-		case quote == '\'' && r == '\'', quote == '"' && r == '!': // these can be escaped only outside the quotes
+		// Bash cannot escape these characters inside the quotes, so close the quotes and reopen them afterward.
+		case quote == '\'' && r == '\'', quote == '"' && r == '!':
 			b.WriteString(string([]rune{quote, '\\', r, quote}))
 		case quote == '"' && strings.ContainsRune(specialInDoubleQuotes, r), quote == 0 && !plain:
 			b.WriteString(`\` + string(r))

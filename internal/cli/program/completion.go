@@ -9,11 +9,11 @@ import (
 
 // Completion implements the completion command.
 type Completion struct {
-	Program string `kong:"-"` // its name, which must be set before kong.New
+	Program string `kong:"-"` // the program's name, which must be set before kong.New is called
 	Shell   string `arg:"" enum:"bash,zsh,fish" help:"Shell to print the script for: bash, zsh or fish."`
 }
 
-// Help is called by kong. It is the text below the summary.
+// Help returns the text that kong prints below the command's summary.
 func (c *Completion) Help() string {
 	return c.named(`Add one of these lines to your shell's startup file:
 
@@ -30,9 +30,9 @@ Or save the script where the shell looks for it:
 
 func (c *Completion) named(text string) string { return strings.ReplaceAll(text, "PROGRAM", c.Program) }
 
-// completionScripts has the script for each shell.
+// completionScripts maps each shell to its completion script. PROGRAM is a placeholder for the program's name.
 var completionScripts = map[string]string{
-	// The bash 3 of macOS has no compopt, and offers files whenever there is nothing else.
+	// We ignore errors from compopt, which macOS's bash 3 lacks. That version offers files whenever nothing matches.
 	"bash": `_PROGRAM() {
   local found line=${COMP_LINE:0:COMP_POINT}
   COMPREPLY=()
@@ -42,7 +42,7 @@ var completionScripts = map[string]string{
 }
 complete -o default -F _PROGRAM PROGRAM
 `,
-	// As a file in $fpath, the script is itself the function _PROGRAM, and runs at the first Tab.
+	// When saved in $fpath, the script is autoloaded at the first Tab, and its last line must then run the completion.
 	"zsh": `#compdef PROGRAM
 _PROGRAM() {
   local word=$PREFIX

@@ -12,8 +12,8 @@ import (
 // OutputTimeout is how long an interrupted program waits for the reader of its standard output or standard error.
 const OutputTimeout = 5 * time.Second
 
-// ErrAbandoned means that a writer from [AbandonAfter] has given up on its reader. The program should end without a
-// message, because its standard error may be the same full pipe.
+// ErrAbandoned means that a writer from [AbandonAfter] timed out waiting for its reader. The program should exit
+// without a message, because its standard error may be the same full pipe.
 var ErrAbandoned = errors.New("the output was not read after an interrupt")
 
 // AbandonAfter returns a writer that lets a program end although w blocks. A signal does not end a write to a full
@@ -30,7 +30,7 @@ func AbandonAfter(ctx context.Context, w io.Writer, timeout time.Duration) io.Wr
 
 type abandonableWriter struct {
 	to          io.Writer
-	interrupted <-chan struct{} // the Done channel of the context
+	interrupted <-chan struct{} // closed when the program is interrupted
 	timeLeft    atomic.Int64    // how long writes may still wait after the interrupt, as a time.Duration
 }
 
@@ -45,8 +45,8 @@ func (a *abandonableWriter) Write(b []byte) (int, error) {
 		return 0, ErrAbandoned
 	}
 
-	text := bytes.Clone(b)               // the write can outlast this call
-	written := make(chan writeResult, 1) // nobody receives the result of an abandoned write
+	text := bytes.Clone(b)               // an abandoned write would still use b after we return
+	written := make(chan writeResult, 1) // buffered, so that an abandoned write's goroutine can exit
 	go func() {
 		n, err := a.to.Write(text)
 		written <- writeResult{n, err}

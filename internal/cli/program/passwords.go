@@ -21,21 +21,24 @@ import (
 // password of a connection string, but any code might quote all or part of a connection string that was passed as
 // something else, such as a file or stream name. The zero value knows no passwords.
 type Passwords struct {
-	misplaced []string // in lower case, and also as messages escape them
-	targets   []string // those that were given as targets
+	misplaced []string // the passwords to redact, in lower case, both plain and in each escaped form
+	targets   []string // the connection strings that were passed where one is expected
 }
 
-// ownVariable matches the names of the variables that the programs read.
+// ownVariable matches the names of the environment variables that eventstore and chief read.
 var ownVariable = regexp.MustCompile(`^(GOEVENTSTORE_(URL|PASSWORD)$|CHIEF_|COS_|LOG_|OTEL_EXPORTER_)`)
 
 // FindPasswords looks for passwords in the arguments and environment variables of a program. parsed may be nil.
 func FindPasswords(parsed *kong.Context, args, environ []string) (p Passwords) {
 	values := slices.Clone(args)
-	inPlace := func(value string) { // its password is often a word such as admin, which messages must keep
+	// inPlace exempts a value from redaction because it was passed in the right place. Its password is often an
+	// ordinary word such as "admin", and redacting that word would garble unrelated messages.
+	inPlace := func(value string) {
 		if i := slices.IndexFunc(values, func(v string) bool { return v == value || strings.HasSuffix(v, "="+value) }); i >= 0 {
 			values = slices.Delete(values, i, i+1)
 		}
 	}
+
 	for _, pair := range environ {
 		switch name, value, _ := strings.Cut(pair, "="); {
 		case !ownVariable.MatchString(name):
@@ -50,6 +53,7 @@ func FindPasswords(parsed *kong.Context, args, environ []string) (p Passwords) {
 			values = append(values, value)
 		}
 	}
+
 	if parsed != nil {
 		for _, step := range parsed.Path {
 			switch {
@@ -60,24 +64,27 @@ func FindPasswords(parsed *kong.Context, args, environ []string) (p Passwords) {
 			}
 		}
 	}
+
 	for _, text := range p.targets {
-		// The gateway logs its target, and in kurrentdb://admin:1234 the port is probably a password.
+		// Keep redacting a string like kurrentdb://admin:1234. The gateway logs it, and its port is likely a password.
 		if t, _ := target.Parse(text); !strings.HasPrefix(t.Addr, "admin:") && !strings.HasPrefix(t.Addr, "ops:") {
 			inPlace(text)
 		}
 	}
+
 	for _, value := range values {
 		p.add(secure.FindPassword(value))
 	}
 	return p
 }
 
-// hasClearLogin reports whether a string is a URL in which each parser finds the same password.
+// hasClearLogin reports whether text is a URL with unambiguous credentials, so that all parsers agree on the password.
 func hasClearLogin(text string) bool {
 	u, err := url.Parse(text)
 	return err == nil && u.User != nil && strings.Count(text, "@") == 1
 }
 
+// add registers a password for redaction, along with each escaped form in which a message might quote it.
 func (p *Passwords) add(password string) {
 	if password == "" {
 		return
@@ -88,7 +95,7 @@ func (p *Passwords) add(password string) {
 	}
 }
 
-// escapeBytes escapes a string as the errors of package time do.
+// escapeBytes escapes s the way package time does when it quotes invalid input in an error.
 func escapeBytes(s string) string {
 	var b strings.Builder
 	for i := range len(s) {
@@ -105,7 +112,7 @@ func escapeBytes(s string) string {
 	return b.String()
 }
 
-// lower changes only letters of ASCII, so that each byte keeps its place.
+// lower converts only ASCII letters to lower case, so that byte offsets in the result are also valid in s.
 func lower(s string) string {
 	b := []byte(s)
 	for i, c := range b {
@@ -123,31 +130,36 @@ func (p Passwords) Hide(err error) error {
 			return hidden
 		}
 	}
+
 	return errors.New(urlPassword.ReplaceAllStringFunc(p.hide(err.Error()), func(found string) string {
-		if found == "://user:password@" { // an example
+		if found == "://user:password@" { // this is the placeholder in our own messages, not a real password
 			return found
 		}
 		return urlPassword.ReplaceAllString(found, "$1...@")
 	}))
 }
 
-// urlPassword matches the password of a URL that has come from elsewhere, or that is too short for hide.
+// urlPassword matches the password in any URL. It is the fallback for passwords that did not come from the command line
+// or the environment, or that are too short to be redacted on their own.
 var urlPassword = regexp.MustCompile(`(://[^\s:@/]*:)\S*@`)
 
-// leastPart is the number of bytes from which a part of a password is hidden.
+// leastPart is the length in bytes of the shortest password fragment that is redacted.
 const leastPart = 4
 
-// hide replaces each sequence of whole words that is a part of a misplaced password.
+// hide replaces known passwords in message with "...". A message may quote only part of a password, so any run of whole
+// words that occurs in a password is replaced too.
 func (p Passwords) hide(message string) string {
 	if len(p.misplaced) == 0 {
 		return message
 	}
+
 	text := lower(message)
 	inWord := func(i int) bool { return 0 < i && i < len(text) && isWordByte(text[i-1]) && isWordByte(text[i]) }
 	var b strings.Builder
 	for i := 0; i < len(text); {
+		// Find the longest text at i that occurs in a password, and then shorten it to whole words.
 		n := 0
-		if !inWord(i) && text[i] != '"' { // the quotes of a message stay
+		if !inWord(i) && text[i] != '"' { // keep the quotation marks that the message puts around a value
 			n = sort.Search(len(text)-i, func(n int) bool {
 				return !slices.ContainsFunc(p.misplaced, func(form string) bool { return strings.Contains(form, text[i:i+n+1]) })
 			})
@@ -155,6 +167,7 @@ func (p Passwords) hide(message string) string {
 		for n > 0 && (inWord(i+n) || text[i+n-1] == '"' || text[i+n-1] == '\\') {
 			n--
 		}
+
 		if n < leastPart {
 			b.WriteByte(message[i])
 			i++
@@ -214,16 +227,18 @@ func CheckCommandLine(parsed *kong.Context, err error) error {
 		}
 		return nil
 	}
+
 	const hidden = "which is not shown because it may be a password"
 	command := parsed.Selected()
 	if command == nil {
 		command = parsed.Model.Node
 	}
+
 	text := err.Error()
 	stray, unexpected := strings.CutPrefix(text, "unexpected argument ")
 	hasLogin := slices.ContainsFunc(parsed.Flags(), IsConnectionFlag)
 	switch {
-	case suggestion.MatchString(text): // it is almost the name of a command or a flag
+	case suggestion.MatchString(text): // a near miss of a command or flag name is a typo, so it is safe to quote
 		return err
 	case strings.HasPrefix(text, "unknown flag ") && !plainFlag.MatchString(text):
 		return fmt.Errorf("unknown flag, %s: write --flag VALUE as two arguments, and see %s --help", hidden, command.FullPath())

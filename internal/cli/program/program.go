@@ -10,7 +10,7 @@ import (
 	"github.com/alecthomas/kong"
 )
 
-// release is the version of a program that GoReleaser has built. The linker sets it.
+// release is the program's version. GoReleaser sets it through the linker, and other builds leave it empty.
 var release string
 
 // Version returns the version of the program, and its commit if the go command has recorded one.

@@ -6,8 +6,8 @@ import (
 	"github.com/alecthomas/kong"
 )
 
-// suggestCommands returns what to type after parent instead of an unknown name that resembles no command. These are the
-// commands with that name one level further down, such as "streams list" for "list", or else all commands of parent.
+// suggestCommands tells the user what to type instead of name, which resembles no subcommand of parent. It prefers
+// commands of that name one level down, such as "streams list" for "list". Otherwise, it lists parent's subcommands.
 func suggestCommands(parent *kong.Node, name string) string {
 	var all, below []string
 	for _, command := range parent.Children {
@@ -21,6 +21,7 @@ func suggestCommands(parent *kong.Node, name string) string {
 			}
 		}
 	}
+
 	if len(below) == 0 {
 		return oneOf(all)
 	}

@@ -17,24 +17,26 @@ import (
 	"github.com/goeventstore/eventstore/messages/pb"
 )
 
-// endOfAll stands for the end of the log in a request.
+// endOfAll is the special position with which a request refers to the end of the log.
 var endOfAll = tcpext.Position{Commit: -1, Prepare: -1}
 
-// wholePage is a page of $all. It consists of as many parts as it needs to be complete, and implements bridge.Whole.
+// wholePage tracks a page of $all while it is filled, which can take several gRPC reads. It implements bridge.Whole.
 type wholePage struct {
 	reader bridge.Reader
-	filter *pb.Filter             // nil unless the node applies one
-	picks  func(*rpc.Record) bool // nil if the page takes all events that the node sends
-	window int32                  // how many more events the page may examine
-	room   int32                  // how many more it may take
+	filter *pb.Filter             // the filter that the server applies, or nil
+	picks  func(*rpc.Record) bool // the filter that the gateway applies, or nil to keep every event
+	window int32                  // how many more events may be examined for this page
+	room   int32                  // how many more events may be added to this page
 
 	start, next tcpext.Position
 	end         bool
 }
 
-// endMarker returns the position that stands for the end of a log whose last event is at p. Like a Marker, it is a position that
-// no record can have. They differ for a backward read: as over TCP, one from the end includes the last event, and one from the
-// next position of a forward page does not.
+// endMarker returns the position that we report as the end of the log, given the position p of the last event.
+//
+// gRPC does not report the real end, so we make up a position that no record can have. The offset of 2 sets it apart
+// from a forward page's next position, which uses 1. As over TCP, a backward read includes the last event if it starts
+// at the end, but not if it starts at that next position.
 func endMarker(p tcpext.Position) tcpext.Position {
 	if p == endOfAll {
 		return tcpext.Position{}
@@ -42,15 +44,16 @@ func endMarker(p tcpext.Position) tcpext.Position {
 	return tcpext.Position{Commit: p.Commit + 2, Prepare: p.Commit}
 }
 
-// exactStart returns where the first part of a page begins.
+// exactStart converts the start position of a client's $all read into a position that the bridge can read from. Clients
+// may send back the made-up positions that we gave them in earlier pages.
 func exactStart(p tcpext.Position, backward bool) tcpext.Position {
 	switch {
 	case p.Commit < 0 || p.Prepare < 0:
-	case p.Commit-p.Prepare == 2:
+	case p.Commit-p.Prepare == 2: // we reported p as the end of the log
 		return tcpext.Position{Commit: p.Prepare + 1, Prepare: p.Prepare}
-	case p.Commit-p.Prepare == 1 && backward:
+	case p.Commit-p.Prepare == 1 && backward: // we reported p as the next position of a forward page
 		return tcpext.Position{Commit: p.Prepare, Prepare: p.Prepare}
-	case p.Commit < p.Prepare && backward: // only gRPC refuses this form
+	case p.Commit < p.Prepare && backward: // TCP accepts such a position, but gRPC rejects it
 		return tcpext.Position{Commit: p.Commit, Prepare: p.Commit}
 	case p.Commit < p.Prepare:
 		return tcpext.Position{Commit: p.Commit + 1, Prepare: p.Commit}
@@ -61,7 +64,8 @@ func exactStart(p tcpext.Position, backward bool) tcpext.Position {
 // maxPattern is the length of the longest regular expression that the gateway compiles itself.
 const maxPattern = 4 << 10
 
-// pickerOf returns a function that applies a filter, or nil if only the node can.
+// pickerOf compiles a filter into a function that matches events. It returns nil if the filter's regular expression is
+// too long or cannot be compiled here, in which case the server must do the filtering.
 func pickerOf(f *pb.Filter) func(*rpc.Record) bool {
 	data := f.GetData()
 	matches := func(name string) bool {
@@ -77,30 +81,32 @@ func pickerOf(f *pb.Filter) func(*rpc.Record) bool {
 		}
 		matches = pattern.MatchString
 	}
+
 	if f.GetContext() == pb.Filter_EventType {
 		return func(e *rpc.Record) bool { return matches(e.Type) }
 	}
 	return func(e *rpc.Record) bool { return matches(e.Stream) }
 }
 
-// serveAll serves a page of $all.
-//
-// A TCP server examines only the events of the search window. A filtered gRPC read has no window, so the gateway reads these
-// events and applies the filter itself.
+// serveAll replies to a request for a page of $all, with or without a filter.
 func (r *read) serveAll(ctx context.Context) error {
 	var m messages.AllRead
 	filtered, err := r.DecodeAll(&m)
 	if err != nil {
 		return err
 	}
+
 	from := tcpext.Position{Commit: m.Commit, Prepare: m.Prepare}
 	w := &wholePage{reader: r.Reader, filter: filtered.GetFilter(), window: math.MaxInt32, room: m.Count, start: from, next: from}
+	// Filter in the gateway if possible. A TCP server examines only a limited window of events for each page, and a
+	// filtered gRPC read has no such limit.
 	if filtered != nil && index.Of(w.filter) == "" {
 		w.picks = pickerOf(w.filter)
 	}
 	if w.picks != nil {
 		w.filter, w.window = nil, cmp.Or(max(filtered.GetMaxSearchWindow(), 0), m.Count)
 	}
+
 	r.BeginPage()
 	var page messages.AllPage
 	err = r.fillWhole(ctx, m, w)
@@ -117,6 +123,7 @@ func (r *read) serveAll(ctx context.Context) error {
 	case r.ExceedsFrame():
 		page.Result, page.Error = messages.ReadAllError, textExceedsFrame
 	}
+
 	if page.Result != messages.ReadAllSuccess {
 		w.next, w.end = endOfAll, false
 	}
@@ -126,18 +133,20 @@ func (r *read) serveAll(ctx context.Context) error {
 		page.EndOfStream = w.end
 		tail = tcpext.AppendFilteredTail(nil, &page)
 	}
+
 	r.sendPage(ctx, "", page.AppendHead(nil), tail)
 	return nil
 }
 
-// fillWhole reads the parts of a page. request has what they share.
+// fillWhole reads from $all until page w is full, its search window is used up, or the log has no more events.
 func (r *read) fillWhole(ctx context.Context, request messages.AllRead, w *wholePage) error {
 	switch {
 	case request.Count > maxCount:
 		return rpc.NewStatus(rpc.InvalidArgument, textCountTooBig)
 	case w.start != endOfAll && (w.start.Commit < 0 || w.start.Prepare < 0):
 		return rpc.NewStatus(rpc.InvalidArgument, "Invalid position.")
-	case w.start == endOfAll && (!request.Backward || w.filter != nil || w.room < 1): // else the first event shows the end
+	// Look up the end of the log. A backward read can skip this if the first event that it gets will be the log's last.
+	case w.start == endOfAll && (!request.Backward || w.filter != nil || w.room < 1):
 		last, err := r.LastOfAll(ctx)
 		w.start, w.next = endMarker(last), endMarker(last)
 		if err != nil || !request.Backward {
@@ -145,6 +154,7 @@ func (r *read) fillWhole(ctx context.Context, request messages.AllRead, w *whole
 			return err
 		}
 	}
+
 	from := exactStart(tcpext.Position{Commit: request.Commit, Prepare: request.Prepare}, request.Backward)
 	for w.HasCapacity() && w.window > 0 && !w.end {
 		m := request
@@ -156,6 +166,7 @@ func (r *read) fillWhole(ctx context.Context, request messages.AllRead, w *whole
 		if err != nil {
 			return err
 		}
+
 		w.end = part.IsEnd
 		switch {
 		case part.Events > 0, !m.Backward && part.Next != from:
@@ -164,6 +175,7 @@ func (r *read) fillWhole(ctx context.Context, request messages.AllRead, w *whole
 			return bridge.ErrEndedEarly
 		}
 	}
+
 	if w.start == endOfAll { // the log has no events
 		w.start, w.next = tcpext.Position{}, tcpext.Position{}
 	}
@@ -172,11 +184,12 @@ func (r *read) fillWhole(ctx context.Context, request messages.AllRead, w *whole
 
 func (w *wholePage) HasCapacity() bool { return w.room > 0 && !w.reader.ExceedsFrame() }
 
-// Takes also counts the event in the window.
+// Takes reports whether event e belongs in the page. It counts e against the search window either way.
 func (w *wholePage) Takes(e *rpc.Record, at tcpext.Position) bool {
 	if w.start == endOfAll {
 		w.start = endMarker(at)
 	}
+
 	w.window--
 	if w.picks != nil && !w.picks(e) {
 		return false

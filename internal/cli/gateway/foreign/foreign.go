@@ -1,5 +1,5 @@
-// Package foreign makes a bridge reply as a TCP server does, where the clients of the gateway depend on that and our own
-// client does not. docs/maintainers/grpc.md explains the rules.
+// Package foreign serves reads and subscriptions for the gateway's third-party clients. They depend on the exact
+// replies of a TCP server, which our own client does not. docs/maintainers/grpc.md explains the rules.
 package foreign
 
 import (
@@ -13,12 +13,12 @@ import (
 	"github.com/goeventstore/eventstore/messages"
 )
 
-// client implements bridge.Foreign.
+// client holds the read limits and the logger for one third-party client. It implements bridge.Foreign.
 type client struct {
-	timeout time.Duration // for which the node may be silent
+	timeout time.Duration // how long a read waits for data from the server
 	log     *slog.Logger
 
-	reads, smallReads, largeReads chan struct{} // each has a value for each read of its kind
+	reads, smallReads, largeReads chan struct{} // semaphores that limit concurrent reads: all, small and large
 }
 
 // New returns the bridge.Foreign for one client. smallReads is how many small reads may run at a time.
@@ -34,7 +34,8 @@ func (c *client) Warn(ctx context.Context, message, stream string, attributes ..
 	c.log.LogAttrs(ctx, slog.LevelWarn, message, attributes...) //nolint:sloglint // the callers pass constants
 }
 
-// maxFailures is after how many failed calls in a row a subscription ends. The pauses between them add up to 30 s.
+// maxFailures is the number of consecutive failed gRPC calls after which a subscription is dropped. The retry delays
+// add up to 30 s by then.
 const maxFailures = 16
 
 func (c *client) Resumes(ctx context.Context, stream string, err error, failures int) bool {
@@ -47,11 +48,14 @@ func (c *client) Resumes(ctx context.Context, stream string, err error, failures
 	return true
 }
 
-// serverPage is how many events a server reads at a time.
+// serverPage is the number of events that a server reads internally in one batch.
 const serverPage = 32
 
-// CloseGap logs the events that cannot be read, and returns next-1 unless the read fails. A node skips events when a
-// subscription falls behind: it then reads the stream, and a read leaves out expired, truncated and deleted events.
+// CloseGap sends a subscriber the events between last and next that the server skipped, and logs any that no longer
+// exist. It returns the event number up to which the gap is closed, which is next-1 unless the read fails.
+//
+// Gaps arise when a subscription falls behind. The server then reads the stream, which omits expired, truncated and
+// deleted events.
 func (c *client) CloseGap(ctx context.Context, r bridge.Reader, stream string, resolve bool, last, next int64) int64 {
 	skipTo := func(number int64) {
 		if number > last+1 {
@@ -60,6 +64,7 @@ func (c *client) CloseGap(ctx context.Context, r bridge.Reader, stream string, r
 		}
 		last = number - 1
 	}
+
 	limited, cancel := context.WithTimeout(ctx, c.timeout)
 	defer cancel()
 	err := r.ReadStream(limited, &messages.StreamRead{Stream: stream, ResolveLinks: resolve}, last+1, max(next-last, serverPage), func() bool {
@@ -74,6 +79,7 @@ func (c *client) CloseGap(ctx context.Context, r bridge.Reader, stream string, r
 		}
 		return number < next-1
 	})
+
 	if err == nil || bridge.IsDeleted(err) {
 		skipTo(next)
 	}

@@ -12,8 +12,9 @@ import (
 	"github.com/goeventstore/eventstore/messages"
 )
 
-// A TCP server reads a range of event numbers, and derives the next number and the end flag from that range. gRPC has a count
-// instead, and reads on past missing events. This file finds the fields of the TCP page from the replies of gRPC.
+// This file builds TCP stream pages from gRPC replies. A TCP server reads a fixed range of event numbers, and derives
+// the next event number and the end-of-stream flag from that range. A gRPC read has only a count, and continues past
+// missing events, so we have to work out those fields ourselves.
 
 func (r *read) serveStream(ctx context.Context) error {
 	var m messages.StreamRead
@@ -23,6 +24,7 @@ func (r *read) serveStream(ctx context.Context) error {
 	if m.Stream == "" || m.From < -1 {
 		return fmt.Errorf("cannot read stream %q from event number %d", m.Stream, m.From)
 	}
+
 	page, err := r.StreamPage(ctx, &m, r.streamPage)
 	switch {
 	case err != nil:
@@ -32,11 +34,12 @@ func (r *read) serveStream(ctx context.Context) error {
 	case r.ExceedsFrame():
 		page = messages.StreamPage{Result: messages.ReadStreamError, Error: textExceedsFrame, Next: -1, Last: -1, EndOfStream: true, LastCommit: -1}
 	}
+
 	r.sendPage(ctx, m.Stream, nil, page.AppendTo(nil))
 	return nil
 }
 
-// streamPage is a bridge.PageReader.
+// streamPage buffers the events of one stream page, and returns the page's other fields. It is a bridge.PageReader.
 func (r *read) streamPage(ctx context.Context, m *messages.StreamRead) (page messages.StreamPage, err error) {
 	switch {
 	case m.Count > maxCount:
@@ -46,6 +49,7 @@ func (r *read) streamPage(ctx context.Context, m *messages.StreamRead) (page mes
 	case m.Count < 1:
 		return page, rpc.NewStatus(rpc.InvalidArgument, "maxCount should be positive. (Parameter 'maxCount')")
 	}
+
 	s := streamRange{StreamRead: m, number: -1, following: -1, firstNumber: -1, last: -1}
 	found, err := r.readRange(ctx, &s)
 	switch {
@@ -59,17 +63,17 @@ func (r *read) streamPage(ctx context.Context, m *messages.StreamRead) (page mes
 	return r.forwardPage(ctx, &s)
 }
 
-// streamRange has what the node has said about a range. Each number is -1 while it is unknown.
+// streamRange tracks the progress of reading a range of event numbers. Each number is -1 while it is unknown.
 type streamRange struct {
 	*messages.StreamRead
-	number      int64 // of the last event in the page
-	following   int64 // of the first event beyond the range
-	firstNumber int64 // where the node has continued after an empty first page of its own
-	last        int64 // of the stream
-	missing     bool  // the stream is not found
+	number      int64 // the number of the event most recently added to the page
+	following   int64 // the number of the first event received from beyond the range
+	firstNumber int64 // the number that the server skipped ahead to, if its first batch was empty
+	last        int64 // the number of the stream's last event
+	missing     bool  // whether the server reported that the stream does not exist
 }
 
-// limit returns the last number of the range in the direction of the read.
+// limit returns the event number at which the range stops: the highest when reading forward, the lowest when backward.
 func (s *streamRange) limit() int64 {
 	count := int64(s.Count)
 	switch {
@@ -81,8 +85,8 @@ func (s *streamRange) limit() int64 {
 	return max(0, s.From-count+1)
 }
 
-// rest returns the call for the part of the range that is not read yet. The count is 0 if there is none. A backward call has one
-// more event, which shows whether the stream goes on.
+// rest returns the start and count for reading the remainder of the range. The count is 0 if nothing remains. A
+// backward read asks for one extra event, to find out whether the stream continues.
 func (s *streamRange) rest() (from, count int64) {
 	switch {
 	case s.following >= 0, s.Backward && s.number == 0:
@@ -97,8 +101,8 @@ func (s *streamRange) rest() (from, count int64) {
 	return s.number + 1, s.limit() - s.number
 }
 
-// readRange reads the events of a range into the page, and reports whether the stream exists. If a call is interrupted after an
-// event, another one reads the rest.
+// readRange adds the events in range s to the page, and reports whether the stream exists. If the gRPC call is
+// interrupted after delivering an event, a new call reads the remainder.
 func (r *read) readRange(ctx context.Context, s *streamRange) (found bool, err error) {
 	r.BeginPage()
 	for from, left := s.rest(); left > 0; from, left = s.rest() {
@@ -108,9 +112,10 @@ func (r *read) readRange(ctx context.Context, s *streamRange) (found bool, err e
 				left--
 			}
 			wantsMore := r.visitRange(s)
-			awaitsEnd := left == 0 && !r.ExceedsFrame() // the end of the call has the last number
+			awaitsEnd := left == 0 && !r.ExceedsFrame() // the stream's last event number arrives after the events
 			return wantsMore || awaitsEnd
 		})
+
 		if err == nil {
 			break
 		}
@@ -118,6 +123,7 @@ func (r *read) readRange(ctx context.Context, s *streamRange) (found bool, err e
 			return false, err
 		}
 	}
+
 	if s.missing || s.last >= 0 || r.ExceedsFrame() {
 		return !s.missing, nil
 	}
@@ -125,18 +131,19 @@ func (r *read) readRange(ctx context.Context, s *streamRange) (found bool, err e
 	return found, err
 }
 
-// visitRange takes the last reply. It returns false if the page needs no further events.
+// visitRange processes the server's latest reply, and returns false once the page needs no more events.
 func (r *read) visitRange(s *streamRange) bool {
 	switch r.Got().Content {
 	case rpc.HasEvent:
 		n := r.Got().Event.Original().Number
 		if s.From < 0 && s.last < 0 {
-			s.last = n // the stream may grow during the call
+			s.last = n // use the first event of a read from the end, because the stream may grow during the call
 		}
 		if s.Backward && n < s.limit() || !s.Backward && n > s.limit() {
 			s.following = n
 			return false
 		}
+
 		r.AddEvent()
 		s.number = n
 		return !r.ExceedsFrame()
@@ -155,6 +162,7 @@ func (r *read) visitRange(s *streamRange) bool {
 	return true
 }
 
+// forwardPage computes the next event number and the end-of-stream flag as a TCP server does for a forward read.
 func (r *read) forwardPage(ctx context.Context, s *streamRange) (messages.StreamPage, error) {
 	page, end := messages.StreamPage{Last: s.last}, s.limit()
 	switch {
@@ -162,9 +170,10 @@ func (r *read) forwardPage(ctx context.Context, s *streamRange) (messages.Stream
 		page.Next, page.EndOfStream = s.number+1, s.number >= s.last
 	case s.firstNumber <= end:
 		page.Next, page.EndOfStream = min(end, s.last)+1, end >= s.last
-	case s.firstNumber != s.last+1: // the range is before the first event that can be read
+	case s.firstNumber != s.last+1: // the whole range lies before the first event that still exists
 		page.Next = s.firstNumber
-	default: // no event is left. That is the end if they have expired, and not if the stream is truncated
+	// No events are left. A TCP server reports end of stream if they expired but not if truncated, so we do too.
+	default:
 		lowest, _, err := r.lowestNumber(ctx, s)
 		page.Next, page.EndOfStream = s.firstNumber, lowest <= end
 		return page, err
@@ -172,30 +181,35 @@ func (r *read) forwardPage(ctx context.Context, s *streamRange) (messages.Stream
 	return page, nil
 }
 
+// backwardPage computes the next event number and the end-of-stream flag as a TCP server does for a backward read.
 func (r *read) backwardPage(ctx context.Context, s *streamRange) (page messages.StreamPage, err error) {
 	start := s.limit()
 	goesOn := s.following >= 0
 	if !goesOn && start > 0 && (s.number == start || start > s.last) {
-		// No earlier event is left. That is the end if the stream is truncated, and not if they have expired.
+		// No earlier events exist. Like a TCP server, report end of stream if they were truncated, but not if expired.
 		var lowest int64
 		lowest, goesOn, err = r.lowestNumber(ctx, s)
 		goesOn = goesOn && lowest < start
 	}
+
 	if goesOn {
 		return messages.StreamPage{Next: min(start-1, s.last), Last: s.last}, nil
 	}
 	return messages.StreamPage{Next: -1, Last: s.last, EndOfStream: true}, err
 }
 
-// lowestNumber returns the lowest event number that $tb and $maxCount allow. known is false if the user may not read the metadata.
+// lowestNumber returns the event number below which the stream's $tb and $maxCount settings hide events. known is false
+// if the settings are unavailable, for example because the user may not read the stream's metadata.
 func (r *read) lowestNumber(ctx context.Context, s *streamRange) (lowest int64, known bool, err error) {
 	if strings.HasPrefix(s.Stream, streammeta.Prefix) {
 		return 0, false, nil
 	}
+
 	rules, err := r.Rules(ctx, s.Stream)
 	if bridge.IsDenied(err) {
 		return 0, false, nil
 	}
+
 	lowest = rules.TruncateBefore
 	if rules.MaxCount > 0 {
 		lowest = max(lowest, s.last-rules.MaxCount+1)
