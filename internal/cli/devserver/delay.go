@@ -54,8 +54,8 @@ func (d *delay) set(by time.Duration, take func() (releases []func())) {
 // renew makes the delay apply to a node that has just started.
 func (d *delay) renew() { d.set(d.by, d.hold) }
 
-// end removes the delay, and releases all events that were held back.
-func (d *delay) end() { d.set(0, nil) }
+// remove removes the delay, and releases all events that were held back.
+func (d *delay) remove() { d.set(0, nil) }
 
 func (d *delay) run() {
 	defer close(d.stopped)

@@ -55,7 +55,7 @@ type Server struct {
 	cfg         Config
 	server      server.Config
 	identity    *localcert.Identity // nil without TLS
-	folder      string              // the temporary directory that holds the certificate
+	certDir     string              // the temporary directory that holds the certificate
 	addresses   []string            // each node's address for gRPC and HTTP
 	connections *gate.Gate
 	done        <-chan struct{}
@@ -83,7 +83,7 @@ func Start(ctx context.Context, cfg Config) (_ *Server, err error) {
 
 	s := &Server{cfg: cfg, connections: gate.New(), mu: make(lock, 1), paused: make(map[int]bool), isolated: make(map[int]bool)}
 	s.server = server.Config{
-		Dialect: cfg.Dialect, DB: cfg.DB, Logger: cfg.Logger, Listen: s.connections.Listen(reportPort(cfg.Listen)),
+		Dialect: cfg.Dialect, DB: cfg.DB, Logger: cfg.Logger, Listen: s.connections.Listen(withPortErrors(cfg.Listen)),
 	}
 	Configure(&s.server, cfg.TLS)
 	defer func() {
@@ -93,8 +93,8 @@ func Start(ctx context.Context, cfg Config) (_ *Server, err error) {
 	}()
 
 	if cfg.TLS {
-		if s.folder, err = os.MkdirTemp("", "eventstore-dev-"); err == nil {
-			s.identity, err = localcert.New(s.folder)
+		if s.certDir, err = os.MkdirTemp("", "eventstore-dev-"); err == nil {
+			s.identity, err = localcert.New(s.certDir)
 		}
 		if err != nil {
 			return nil, fmt.Errorf("generate a certificate: %w", err)
@@ -168,15 +168,15 @@ func (s *Server) Close() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.closed = true
-	return errors.Join(s.closeNodes(), os.RemoveAll(s.folder))
+	return errors.Join(s.closeNodes(), os.RemoveAll(s.certDir))
 }
 
 // closeNodes clears all injected faults and stops the nodes. The caller must hold s.mu.
 func (s *Server) closeNodes() (err error) {
 	s.connections.Cut() // disconnect first, or lifting a pause would let its blocked requests through
 	s.connections.Open()
-	s.projections.end()
-	s.indexes.end()
+	s.projections.remove()
+	s.indexes.remove()
 	clear(s.paused)
 	clear(s.isolated)
 

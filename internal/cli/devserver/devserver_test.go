@@ -96,8 +96,8 @@ func (f fixture) fault(path string) (st state) {
 	return st
 }
 
-// refuses requires a request to fail.
-func (f fixture) refuses(r *http.Request, status int, text string) {
+// rejects requires a request to fail.
+func (f fixture) rejects(r *http.Request, status int, text string) {
 	f.t.Helper()
 	w := f.request(r)
 	var reply struct{ Error string }
@@ -149,7 +149,7 @@ func TestCloseRemovesTheCertificate(t *testing.T) {
 	run(t, "TLS", Config{TLS: true}, func(t *testing.T, f fixture) {
 		require.FileExists(t, f.identity.CAFile)
 		require.NoError(t, f.Close())
-		_, err := os.Stat(f.folder)
+		_, err := os.Stat(f.certDir)
 		require.ErrorIs(t, err, os.ErrNotExist)
 	})
 }

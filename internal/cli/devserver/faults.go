@@ -18,23 +18,23 @@ func (s *Server) change(n nodes, f func() error) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.closed || s.nodes != n {
-		return errOvertaken
+		return errResetOrStopped
 	}
 	return f()
 }
 
-var errOvertaken = errors.New("the server was reset or stopped while this request was waiting")
+var errResetOrStopped = errors.New("the server was reset or stopped while this request was waiting")
 
 // reset replaces the nodes with fresh nodes on the same addresses. Other requests block until the new nodes are ready.
 func (s *Server) reset(r *http.Request, _ nodes) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.closed {
-		return errOvertaken
+		return errResetOrStopped
 	}
 
 	if err := s.closeNodes(); err != nil {
-		return refusal{err, http.StatusInternalServerError}
+		return statusError{err, http.StatusInternalServerError}
 	}
 
 	err := s.startNodes() //nolint:contextcheck // it does not wait
@@ -42,7 +42,7 @@ func (s *Server) reset(r *http.Request, _ nodes) error {
 		err = s.nodes.WaitReady(r.Context())
 	}
 	if err != nil {
-		return refusal{err, http.StatusInternalServerError}
+		return statusError{err, http.StatusInternalServerError}
 	}
 	return nil
 }
@@ -50,9 +50,9 @@ func (s *Server) reset(r *http.Request, _ nodes) error {
 // wait blocks until all running nodes are ready. A paused or isolated node can never become ready, so if there is such
 // a node, wait only blocks until an unaffected node is the leader.
 func (s *Server) wait(r *http.Request, n nodes) error {
-	cutOff := func(node nodeState) bool { return node.Running && (node.Paused || node.Isolated) }
-	if slices.ContainsFunc(s.state().Nodes, cutOff) {
-		_, err := awaitLeader(r.Context(), n, func(id int) bool { return !cutOff(s.state().Nodes[id]) })
+	isImpaired := func(node nodeState) bool { return node.Running && (node.Paused || node.Isolated) }
+	if slices.ContainsFunc(s.state().Nodes, isImpaired) {
+		_, err := awaitLeader(r.Context(), n, func(id int) bool { return !isImpaired(s.state().Nodes[id]) })
 		return err
 	}
 
@@ -90,25 +90,25 @@ func (s *Server) findNode(ctx context.Context, n nodes, name string) (int, error
 	case name == "leader":
 		return awaitLeader(ctx, n, func(int) bool { return true })
 	case err != nil || id < 0 || id >= len(s.addresses):
-		return 0, refuse(http.StatusNotFound, "there is no node %q: use a number from 0 to %d, or leader", name, len(s.addresses)-1)
+		return 0, reject(http.StatusNotFound, "there is no node %q: use a number from 0 to %d, or leader", name, len(s.addresses)-1)
 	default:
 		return id, nil
 	}
 }
 
-// awaitLeader polls until the cluster has a leader for which counts returns true, and returns that leader's ID.
-func awaitLeader(ctx context.Context, n nodes, counts func(id int) bool) (int, error) {
+// awaitLeader polls until the cluster has a leader for which accept returns true, and returns that leader's ID.
+func awaitLeader(ctx context.Context, n nodes, accept func(id int) bool) (int, error) {
 	ticker := time.NewTicker(10 * time.Millisecond)
 	defer ticker.Stop()
 
 	for {
-		if id, ok := n.Leader(); ok && counts(id) {
+		if id, ok := n.Leader(); ok && accept(id) {
 			return id, nil
 		}
 		select {
 		case <-ticker.C:
 		case <-n.Done():
-			return 0, errOvertaken
+			return 0, errResetOrStopped
 		case <-ctx.Done():
 			return 0, fmt.Errorf("there is no leader: %w; start, resume or heal a majority of the nodes first", context.Cause(ctx))
 		}
@@ -205,7 +205,7 @@ func (s *Server) setDelay(d *delay, hold func(n nodes, id int) (release func(), 
 		text := r.URL.Query().Get("by")
 		by, err := time.ParseDuration(text)
 		if err != nil || by < 0 || by > maxDelay {
-			return refuse(http.StatusBadRequest, "the by parameter must be a duration from 0 to 10m, such as by=500ms, got %q", text)
+			return reject(http.StatusBadRequest, "the by parameter must be a duration from 0 to 10m, such as by=500ms, got %q", text)
 		}
 
 		return s.change(n, func() error {

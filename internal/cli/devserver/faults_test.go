@@ -99,7 +99,7 @@ func TestKilledNodesKeepTheirEvents(t *testing.T) {
 			f.fault("/connections/resume")
 			_, err := f.network.Dial(t.Context(), "tcp", f.Address())
 			require.Error(t, err)
-			f.refuses(f.post("/wait"), http.StatusConflict, "not ready")
+			f.rejects(f.post("/wait"), http.StatusConflict, "not ready")
 
 			for id := range f.addresses {
 				for range 2 {
@@ -139,11 +139,11 @@ func TestElectSkipsANodeThatIsDown(t *testing.T) {
 		down, other := (old+1)%3, (old+2)%3
 		f.fault(fmt.Sprintf("/nodes/%d/kill", down))
 		require.Equal(t, other, *f.fault("/elect").Leader)
-		f.refuses(f.post(fmt.Sprint("/elect?node=", down)), http.StatusConflict, fmt.Sprint("node ", down))
-		f.refuses(f.post(fmt.Sprintf("/nodes/%d/pause", down)), http.StatusConflict, "is down: start it first")
+		f.rejects(f.post(fmt.Sprint("/elect?node=", down)), http.StatusConflict, fmt.Sprint("node ", down))
+		f.rejects(f.post(fmt.Sprintf("/nodes/%d/pause", down)), http.StatusConflict, "is down: start it first")
 
 		f.fault("/nodes/leader/kill")
-		f.refuses(f.post("/nodes/leader/kill"), http.StatusConflict, "there is no leader: timed out after 30s")
+		f.rejects(f.post("/nodes/leader/kill"), http.StatusConflict, "there is no leader: timed out after 30s")
 	})
 }
 
@@ -192,28 +192,28 @@ func TestWrongRequestsChangeNothing(t *testing.T) {
 		for path, want := range map[string]string{
 			"/nodes/1/kill": "a number from 0 to 0", "/nodes/-1/kill": `no node "-1"`, "/nodes/%1B%C3%A4/kill": `no node "\x1bä"`, "/kill": "POST /nodes/{node}/kill",
 		} {
-			f.refuses(f.post(path), http.StatusNotFound, want)
+			f.rejects(f.post(path), http.StatusNotFound, want)
 		}
 		for path, want := range map[string]string{
 			"/indexes/delay": "such as by=500ms", "/indexes/delay?by=500": `got "500"`, "/indexes/delay?by=-1s": "from 0 to 10m",
 			"/projections/delay?by=11m": "from 0 to 10m", "/reset?node=1": `no parameter "node"`, "/reset?%zz": "invalid query",
 		} {
-			f.refuses(f.post(path), http.StatusBadRequest, want)
+			f.rejects(f.post(path), http.StatusBadRequest, want)
 		}
 		for _, path := range []string{"/elect", "/heal", "/nodes/0/pause", "/nodes/0/resume", "/nodes/leader/isolate"} {
-			f.refuses(f.post(path), http.StatusConflict, "--cluster 3")
+			f.rejects(f.post(path), http.StatusConflict, "--cluster 3")
 		}
 		r := f.post("/reset")
 		r.Method = http.MethodGet
-		f.refuses(r, http.StatusNotFound, "POST /reset")
+		f.rejects(r, http.StatusNotFound, "POST /reset")
 		r = f.post("/reset")
 		r.Host = "rebound.example:2100"
-		f.refuses(r, http.StatusForbidden, "Host header")
+		f.rejects(r, http.StatusForbidden, "Host header")
 		r = f.post("/reset")
 		r.Header.Set("Origin", "http://localhost:3000")
-		f.refuses(r, http.StatusForbidden, "web pages")
+		f.rejects(r, http.StatusForbidden, "web pages")
 		r = httptest.NewRequestWithContext(t.Context(), http.MethodPost, "http://localhost/elect", strings.NewReader(`{"node":1}`))
-		f.refuses(r, http.StatusBadRequest, "must not have a body")
+		f.rejects(r, http.StatusBadRequest, "must not have a body")
 		require.Equal(t, []string{"placed"}, f.types(c, "order-1"))
 	})
 }
@@ -233,7 +233,7 @@ func TestAWaitDoesNotBlockOtherRoutes(t *testing.T) {
 	})
 }
 
-func TestAResetOvertakesRequestsThatWait(t *testing.T) {
+func TestAResetFailsRequestsThatWait(t *testing.T) {
 	run(t, "cluster", setups["cluster"], func(t *testing.T, f fixture) {
 		f.fault("/nodes/leader/kill")
 		f.fault("/nodes/leader/kill")

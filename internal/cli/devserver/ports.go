@@ -79,8 +79,8 @@ type portError struct {
 func (e *portError) Error() string { return e.err.Error() }
 func (e *portError) Unwrap() error { return e.err }
 
-// reportPort wraps a function like net.Listen so that its errors are of type *portError, which names the address.
-func reportPort(listen func(network, addr string) (net.Listener, error)) func(network, addr string) (net.Listener, error) {
+// withPortErrors wraps a function like net.Listen so that its errors are of type *portError, which names the address.
+func withPortErrors(listen func(network, addr string) (net.Listener, error)) func(network, addr string) (net.Listener, error) {
 	return func(network, addr string) (net.Listener, error) {
 		l, err := listen(network, addr)
 		if err != nil {

@@ -51,11 +51,12 @@ func (s *Server) routes() []route {
 // separate listener, so that the faults do not affect it. That page leaves out these details:
 //
 //   - /reset also deletes the users and groups, and triggers an election in a cluster.
-//   - /connections/pause also stops new connections. After /connections/resume, waiting requests are served unless their connection
-//     was cut.
-//   - /wait also waits until the followers have caught up. While nodes are paused or isolated, it waits only until another node leads.
-//   - A delay can be up to 20% or 10 ms longer than requested. A restarted node catches up immediately, so the delay then applies only
-//     to later events.
+//   - /connections/pause also stops new connections. After /connections/resume, waiting requests are served
+//     unless their connection was cut.
+//   - /wait also waits until the followers have caught up. While nodes are paused or isolated, it waits only
+//     until another node leads.
+//   - A delay can be up to 20% or 10 ms longer than requested. A restarted node catches up immediately, so the delay
+//     then applies only to later events.
 //
 // Errors have the form {"error": "..."}, and one of these statuses:
 //
@@ -76,8 +77,8 @@ func (s *Server) Routes() http.Handler {
 			if err == nil {
 				err = route.serve(r.WithContext(ctx), n)
 			}
-			if err != nil && !errors.As(err, new(refusal)) && s.current() != n {
-				err = errOvertaken
+			if err != nil && !errors.As(err, new(statusError)) && s.current() != n {
+				err = errResetOrStopped
 			}
 			s.reply(w, err)
 		})
@@ -85,7 +86,7 @@ func (s *Server) Routes() http.Handler {
 	}
 
 	mux.HandleFunc("/", func(w http.ResponseWriter, r *http.Request) {
-		s.reply(w, refuse(http.StatusNotFound, "there is no route %s %q; the routes are %s", r.Method, r.URL.Path, strings.Join(patterns, ", ")))
+		s.reply(w, reject(http.StatusNotFound, "there is no route %s %q; the routes are %s", r.Method, r.URL.Path, strings.Join(patterns, ", ")))
 	})
 	return mux
 }
@@ -94,24 +95,24 @@ func (s *Server) Routes() http.Handler {
 // rejects a body or an unknown parameter, which would otherwise be silently ignored.
 func (route route) check(r *http.Request) error {
 	if host := (&url.URL{Host: r.Host}).Hostname(); !strings.EqualFold(host, "localhost") && net.ParseIP(host) == nil {
-		return refuse(http.StatusForbidden, "the Host header must be an IP address or localhost, got %q", r.Host)
+		return reject(http.StatusForbidden, "the Host header must be an IP address or localhost, got %q", r.Host)
 	}
 	if origin := r.Header.Get("Origin"); origin != "" {
-		return refuse(http.StatusForbidden, "web pages are not allowed to inject faults, and this request has the Origin header %q", origin)
+		return reject(http.StatusForbidden, "web pages are not allowed to inject faults, and this request has the Origin header %q", origin)
 	}
 
 	query, err := url.ParseQuery(r.URL.RawQuery)
 	if err != nil {
-		return refuse(http.StatusBadRequest, "invalid query %q: %v", r.URL.RawQuery, err)
+		return reject(http.StatusBadRequest, "invalid query %q: %v", r.URL.RawQuery, err)
 	}
 	for name := range query {
 		if !slices.Contains(route.parameters, name) {
-			return refuse(http.StatusBadRequest, "this route has no parameter %q; its parameters are %q", name, route.parameters)
+			return reject(http.StatusBadRequest, "this route has no parameter %q; its parameters are %q", name, route.parameters)
 		}
 	}
 
 	if n, _ := r.Body.Read(make([]byte, 1)); n > 0 {
-		return refuse(http.StatusBadRequest, "the request must not have a body: pass parameters in the query string")
+		return reject(http.StatusBadRequest, "the request must not have a body: pass parameters in the query string")
 	}
 	return nil
 }
@@ -145,15 +146,15 @@ func (s *Server) state() state {
 	return st
 }
 
-// refusal is an error that carries the HTTP status to respond with. Errors of other types get 409 Conflict, which means
-// that the fault is not possible right now.
-type refusal struct {
+// statusError is an error that carries the HTTP status to respond with. Errors of other types get 409 Conflict, which
+// means that the fault is not possible right now.
+type statusError struct {
 	error
 	status int
 }
 
-func refuse(status int, format string, args ...any) error {
-	return refusal{fmt.Errorf(format, args...), status}
+func reject(status int, format string, args ...any) error {
+	return statusError{fmt.Errorf(format, args...), status}
 }
 
 func (s *Server) reply(w http.ResponseWriter, err error) {
@@ -166,7 +167,7 @@ func (s *Server) reply(w http.ResponseWriter, err error) {
 		return
 	}
 
-	failure := refusal{err, http.StatusConflict}
+	failure := statusError{err, http.StatusConflict}
 	errors.As(err, &failure)
 	w.WriteHeader(failure.status)
 	_ = out.Encode(map[string]string{"error": strings.ReplaceAll(err.Error(), "\n", "; ")})

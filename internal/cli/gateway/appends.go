@@ -18,8 +18,8 @@ const (
 	// To bound memory, all connections together may have only maxLargeAppends appends of over largeAppend bytes.
 	largeAppend     = 1 << 20
 	maxLargeAppends = 8
-	// appendTime is how long a client may take to send an append.
-	appendTime = 30 * time.Second
+	// appendTimeout is how long a client may take to send an append.
+	appendTimeout = 30 * time.Second
 )
 
 // appends tracks one client's pending appends, from their first byte until their reply is sent. It gives each append a
@@ -29,7 +29,7 @@ type appends struct {
 	lastID   messages.ID   // the last ID that add generated: 8 random bytes and a counter
 	deleting bool          // whether the previous call of add was for a delete
 	// These channels wake add and waitForAll when an append completes. Each buffers one signal, so no wakeup is lost.
-	room, fewer chan struct{}
+	wakeAdd, wakeWaitForAll chan struct{}
 
 	mu      sync.Mutex // guards the fields below
 	pending map[messages.ID]pendingAppend
@@ -37,14 +37,14 @@ type appends struct {
 }
 
 type pendingAppend struct {
-	clientID messages.ID
-	size     int
-	begun    time.Time
+	clientID  messages.ID
+	size      int
+	startedAt time.Time
 }
 
 func newAppends(large chan struct{}) *appends {
 	return &appends{
-		large: large, lastID: messages.ID(uuid.New()), room: make(chan struct{}, 1), fewer: make(chan struct{}, 1),
+		large: large, lastID: messages.ID(uuid.New()), wakeAdd: make(chan struct{}, 1), wakeWaitForAll: make(chan struct{}, 1),
 		pending: make(map[messages.ID]pendingAppend),
 	}
 }
@@ -61,7 +61,7 @@ func (a *appends) add(ctx context.Context, clientID messages.ID, size int, isDel
 
 	for count, bytes := a.size(); count >= limit || bytes >= maxPendingBytes; count, bytes = a.size() {
 		select {
-		case <-a.room:
+		case <-a.wakeAdd:
 		case <-ctx.Done():
 			return messages.ID{}, ctx.Err()
 		}
@@ -108,7 +108,7 @@ func (a *appends) release(id messages.ID) {
 	if p.size > largeAppend {
 		<-a.large
 	}
-	for _, waiter := range []chan struct{}{a.room, a.fewer} {
+	for _, waiter := range []chan struct{}{a.wakeAdd, a.wakeWaitForAll} {
 		select {
 		case waiter <- struct{}{}:
 		default:
@@ -127,18 +127,18 @@ func (a *appends) releaseAll() {
 func (a *appends) waitForAll(done <-chan struct{}) {
 	for count, _ := a.size(); count > 0; count, _ = a.size() {
 		select {
-		case <-a.fewer:
+		case <-a.wakeWaitForAll:
 		case <-done:
 			return
 		}
 	}
 }
 
-func (a *appends) hasOlder(age time.Duration) bool {
+func (a *appends) hasOlderThan(age time.Duration) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	for _, p := range a.pending {
-		if time.Since(p.begun) > age {
+		if time.Since(p.startedAt) > age {
 			return true
 		}
 	}

@@ -83,14 +83,14 @@ func (g *Gateway) Check(ctx context.Context) error {
 	return nil
 }
 
-// acceptPause is the delay before a failed Accept is retried. Accept can fail when too many files are open.
-const acceptPause = 100 * time.Millisecond
+// acceptRetryDelay is the delay before a failed Accept is retried. Accept can fail when too many files are open.
+const acceptRetryDelay = 100 * time.Millisecond
 
 // errStopping is the reason that is logged for the clients that are disconnected by a shutdown.
 var errStopping = errors.New("the gateway is shutting down")
 
-// Serve serves the clients of l until ctx is done. It then closes l, waits up to drainTime for the replies to pending
-// appends, closes all connections and returns nil. It returns an error if l is closed by someone else.
+// Serve serves the clients of l until ctx is done. It then closes l, waits up to drainTimeout for the replies to
+// pending appends, closes all connections and returns nil. It returns an error if l is closed by someone else.
 func (g *Gateway) Serve(ctx context.Context, l net.Listener) error {
 	g.cfg.Logger.LogAttrs(ctx, slog.LevelInfo, "gateway started",
 		slog.String("listen", l.Addr().String()), slog.Bool("tls", g.cfg.TLS != nil), slog.String("target", g.nodes.options.Target))
@@ -146,7 +146,7 @@ func (g *Gateway) accept(ctx context.Context, l net.Listener, goroutines *sync.W
 			return fmt.Errorf("accept connections: %w", err)
 		default:
 			g.warn(ctx, "cannot accept a connection", slog.Any("err", err))
-			_ = pause.For(ctx, acceptPause)
+			_ = pause.For(ctx, acceptRetryDelay)
 		}
 	}
 	return nil

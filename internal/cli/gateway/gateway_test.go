@@ -20,7 +20,7 @@ import (
 	"github.com/goeventstore/eventstore/server"
 )
 
-func TestATargetGivesClientsNoRights(t *testing.T) {
+func TestATargetGivesClientsNoPermissions(t *testing.T) {
 	t.Parallel()
 	for target, want := range map[string]string{
 		"kurrentdb://admin:s3cret@node":                   "remove the credentials",
@@ -86,9 +86,9 @@ func TestTLS(t *testing.T) {
 		w.logged("does not look like a TLS handshake")
 		w.dial("") // a client that begins no handshake does not delay the end
 		synctest.Wait()
-		begun := time.Now()
+		startedAt := time.Now()
 		w.stop()
-		require.LessOrEqual(t, time.Since(begun), lingerTime)
+		require.LessOrEqual(t, time.Since(startedAt), lingerTimeout)
 	})
 }
 
@@ -177,7 +177,7 @@ func TestStoredPositionsKeepWorking(t *testing.T) {
 	})
 }
 
-func TestTransactionsAreRefused(t *testing.T) {
+func TestTransactionsAreRejected(t *testing.T) {
 	t.Parallel()
 	inWorld(t, Config{}, func(w *world) {
 		_, err := w.connect("tcp://"+gatewayAddr).StartTransaction(w.Context(), "a", eventstore.Any)
@@ -256,7 +256,7 @@ func (w *world) storeWithRetries(m *messages.Append) int64 {
 	return 0
 }
 
-func TestAnAppendWithALostReplyIsNotRefusedAndNotRepeated(t *testing.T) {
+func TestAnAppendWithALostReplyIsNotRejectedAndNotRepeated(t *testing.T) {
 	t.Parallel()
 	inWorld(t, Config{Target: "keepAliveTimeout=-1"}, func(w *world) {
 		c, direct := w.dial(admin), w.connect(w.server.URL())
@@ -286,7 +286,7 @@ func TestAStopWaitsForTheRepliesToAppends(t *testing.T) {
 		go w.stop()
 		synctest.Wait()
 		c.send(appendOf("a", 1))
-		time.Sleep(drainTime / 2)
+		time.Sleep(drainTimeout / 2)
 		release()
 		require.Equal(t, messages.Success, c.appended(id).GetResult())
 		c.expectEnd()
@@ -305,9 +305,9 @@ func TestAStopEndsWithoutTheServer(t *testing.T) {
 		w.line.hold()
 		c.send(appendOf("a", 1))
 		synctest.Wait()
-		begun := time.Now()
+		startedAt := time.Now()
 		w.stop()
-		require.Equal(t, drainTime, time.Since(begun))
+		require.Equal(t, drainTimeout, time.Since(startedAt))
 		c.expectEnd()
 	})
 }
@@ -332,7 +332,7 @@ func TestTheServerMayRestart(t *testing.T) {
 	})
 }
 
-func TestDeletesKeepTheirPlaceAmongAppends(t *testing.T) {
+func TestDeletesKeepTheirOrderAmongAppends(t *testing.T) {
 	t.Parallel()
 	inWorld(t, Config{}, func(w *world) {
 		c := w.dial(admin)

@@ -43,8 +43,8 @@ type member struct {
 // gossip builds the JSON reply to GET /gossip, which lists the gateway as the cluster's only member. tcp is where the
 // gateway listens for TCP clients, and reached is the local address on which the HTTP request arrived.
 func (g *Gateway) gossip(tcp, reached net.Addr) []byte {
-	tcpHost, tcpPort := split(tcp)
-	httpHost, httpPort := split(reached)
+	tcpHost, tcpPort := splitAddr(tcp)
+	httpHost, httpPort := splitAddr(reached)
 	if ip, err := netip.ParseAddr(tcpHost); err == nil && ip.IsUnspecified() {
 		tcpHost = httpHost
 	}
@@ -65,7 +65,7 @@ func (g *Gateway) gossip(tcp, reached net.Addr) []byte {
 	return document
 }
 
-func split(addr net.Addr) (host string, port int) {
+func splitAddr(addr net.Addr) (host string, port int) {
 	host, digits, _ := net.SplitHostPort(addr.String()) // a socket's address always parses
 	port, _ = strconv.Atoi(digits)
 	return host, port

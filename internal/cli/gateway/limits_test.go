@@ -21,10 +21,10 @@ func TestOnlySilentClientsAreDropped(t *testing.T) {
 			if speaks {
 				c.ping()
 			}
-			begun := time.Now()
+			startedAt := time.Now()
 			_, err := io.Copy(io.Discard, c)
 			require.NoError(t, err)
-			require.Equal(t, clientTimeout, time.Since(begun))
+			require.Equal(t, clientTimeout, time.Since(startedAt))
 		}
 		w.logged(errSilent.Error())
 
@@ -82,7 +82,7 @@ func TestTheNumberOfSubscriptionsIsLimited(t *testing.T) {
 	})
 }
 
-func TestRequestsThatAreTooLargeAreRefused(t *testing.T) {
+func TestRequestsThatAreTooLargeAreRejected(t *testing.T) {
 	t.Parallel()
 	inWorld(t, Config{}, func(w *world) {
 		c := w.dial("")
@@ -155,11 +155,11 @@ func TestUnfinishedLargeAppendsKeepTheirMemoryOnlyForATime(t *testing.T) {
 			}()
 		}
 		synctest.Wait()
-		c, begun := w.dial(admin), time.Now()
+		c, startedAt := w.dial(admin), time.Now()
 		c.stores(appendOf("a", 1))
-		require.Zero(t, time.Since(begun))
+		require.Zero(t, time.Since(startedAt))
 		c.appended(c.send(appendOf("a", largeAppend)))
-		require.Greater(t, time.Since(begun), appendTime)
+		require.Greater(t, time.Since(startedAt), appendTimeout)
 		time.Sleep(2 * time.Second)
 		require.Empty(t, w.gateway.large)
 	})

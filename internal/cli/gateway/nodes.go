@@ -76,16 +76,16 @@ func newNodes(cfg *Config) (*nodes, error) {
 
 // dial connects to the presumed leader, and returns a new bridge and the node's address. The bridge logs to log.
 func (n *nodes) dial(ctx context.Context, log *slog.Logger) (b *bridge.Bridge, addr string, err error) {
-	if named := n.leader.Load(); named != nil {
+	if advertised := n.leader.Load(); advertised != nil {
 		// Give the advertised leader only a quarter of the timeout. Its address may be reachable only inside the
 		// cluster, while the connection string names a load balancer that does reach the leader.
 		limited, cancel := context.WithTimeout(ctx, n.options.Timeout/4)
 		defer cancel()
-		b, err = n.dialAddr(limited, named.addr, named.instances, log)
+		b, err = n.dialAddr(limited, advertised.addr, advertised.instances, log)
 		if err == nil || ctx.Err() != nil {
-			return b, named.addr, err
+			return b, advertised.addr, err
 		}
-		n.leader.CompareAndSwap(named, nil)
+		n.leader.CompareAndSwap(advertised, nil)
 		n.options.Logger.LogAttrs(ctx, slog.LevelWarn, "cannot reach the advertised leader; falling back to the connection string", slog.Any("err", err))
 	}
 

@@ -34,7 +34,7 @@ func TestTheGatewayDialsItsTargetIfTheNamedLeaderCannotBeReached(t *testing.T) {
 				}
 				return nil, syscall.ECONNREFUSED
 			}
-			begun := time.Now()
+			startedAt := time.Now()
 			for range 2 {
 				c := w.dial(admin)
 				c.send(appendOf("a", 1))
@@ -43,7 +43,7 @@ func TestTheGatewayDialsItsTargetIfTheNamedLeaderCannotBeReached(t *testing.T) {
 				clients.Add(1)
 			}
 			require.EqualValues(t, 0, w.dial(admin).stores(appendOf("a", 1)))
-			require.Less(t, time.Since(begun), w.gateway.nodes.options.Timeout)
+			require.Less(t, time.Since(startedAt), w.gateway.nodes.options.Timeout)
 			w.logged("cannot reach the advertised leader")
 		})
 	}
@@ -88,8 +88,8 @@ func TestTheServerMayBeSilentFor20Seconds(t *testing.T) {
 		c.ping()
 		synctest.Wait()
 		w.line.hold()
-		begun := time.Now()
+		startedAt := time.Now()
 		c.expectEnd()
-		require.InDelta(t, 20, time.Since(begun).Seconds(), 1)
+		require.InDelta(t, 20, time.Since(startedAt).Seconds(), 1)
 	})
 }

@@ -25,7 +25,7 @@ type editingProxy struct {
 }
 
 // An editor says whether a reply passes, and gives the status that ends the call after it, or "".
-type editor func(*readReply) (passes bool, status string)
+type editor func(*readReply) (forward bool, status string)
 
 type readReply = rpc.ReadReply
 
@@ -110,11 +110,11 @@ func passReplies(out http.ResponseWriter, in io.Reader, edit editor) (status str
 		if _, err := io.ReadFull(in, message[rpc.HeadSize:]); err != nil {
 			break
 		}
-		passes := true
+		forward := true
 		if reply := new(readReply); edit != nil && reply.Decode(message[rpc.HeadSize:], nil) == nil {
-			passes, status = edit(reply)
+			forward, status = edit(reply)
 		}
-		if passes {
+		if forward {
 			_, _ = out.Write(message)
 			_ = http.NewResponseController(out).Flush()
 		}

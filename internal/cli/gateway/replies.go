@@ -29,7 +29,7 @@ func (s *session) Write(b []byte) (int, error) {
 			return 0, err
 		}
 
-		changed := !s.wide.Load() && narrow(&f)
+		changed := !s.uses64BitNumbers.Load() && narrow(&f)
 		// Use a real server's exact text. Some clients have no type for this error, so applications compare the text.
 		if f.Command == messages.NotAuthenticated {
 			f.Body, changed = []byte("Not Authenticated"), true
@@ -38,7 +38,7 @@ func (s *session) Write(b []byte) (int, error) {
 			answered, f.ID, changed = append(answered, f.ID), id, true
 		}
 
-		if s.endIfNotLeader(&f) {
+		if s.disconnectIfNotLeader(&f) {
 			out, done = append(out, b[done:start]...), end
 		} else if changed {
 			// Encoding cannot hit the size limit, because a rewritten frame is either small or no larger than before.
@@ -62,10 +62,10 @@ func (s *session) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-// endIfNotLeader reports whether f is a "not the leader" reply, and if so disconnects the client. The client then
-// reconnects and resends its request. The caller must drop the reply, which would redirect the client to the leader's
-// HTTP port.
-func (s *session) endIfNotLeader(f *messages.Frame) bool {
+// disconnectIfNotLeader reports whether f is a "not the leader" reply, and if so disconnects the client. The client
+// then reconnects and resends its request. The caller must drop the reply, which would redirect the client to the
+// leader's HTTP port.
+func (s *session) disconnectIfNotLeader(f *messages.Frame) bool {
 	if f.Command != messages.NotHandled {
 		return false
 	}
@@ -81,12 +81,12 @@ func (s *session) endIfNotLeader(f *messages.Frame) bool {
 	}
 
 	s.g.nodes.notLeader(s.node, leader)
-	s.end(errNotLeader)
+	s.cancel(errNotLeader)
 	return true
 }
 
-// numbered lists the replies that can contain the event number of a tombstone, each with its protobuf type.
-var numbered = map[messages.Command]proto.Message{
+// repliesWithTombstones maps each reply that can contain a tombstone's event number to its protobuf type.
+var repliesWithTombstones = map[messages.Command]proto.Message{
 	messages.ReadEventCompleted:                        (*pb.ReadEventCompleted)(nil),
 	messages.ReadStreamEventsForwardCompleted:          (*pb.ReadStreamEventsCompleted)(nil),
 	messages.ReadStreamEventsBackwardCompleted:         (*pb.ReadStreamEventsCompleted)(nil),
@@ -106,7 +106,7 @@ var encodedDeleted = binary.AppendUvarint(nil, uint64(messages.DeletedNumber))
 // narrow adapts a reply for a client with 32-bit event numbers, and reports whether it replaced the body. Only a
 // tombstone's number has to change, because all other numbers are encoded the same in 32 and 64 bits.
 func narrow(f *messages.Frame) bool {
-	kind := numbered[f.Command]
+	kind := repliesWithTombstones[f.Command]
 	if kind == nil || headSize-prefixSize+len(f.Body) > messages.MaxFrame || !bytes.Contains(f.Body, encodedDeleted) {
 		return false
 	}

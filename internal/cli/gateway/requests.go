@@ -97,7 +97,7 @@ func (s *session) readRequest() error {
 		if _, err := s.in.Discard(h.size); err != nil {
 			return err
 		}
-		return s.refuse(h.id, tcpext.TooLarge.Text(fmt.Sprintf("%s is %d bytes long, but the gateway allows at most %d", h.command, h.size, limit)))
+		return s.reject(h.id, tcpext.TooLarge.Text(fmt.Sprintf("%s is %d bytes long, but the gateway allows at most %d", h.command, h.size, limit)))
 	}
 
 	if isDelete := h.command == messages.DeleteStream; isDelete || h.command == messages.WriteEvents {
@@ -107,13 +107,13 @@ func (s *session) readRequest() error {
 	}
 
 	f, err := s.readRest(h, id)
-	passes := false
+	forward := false
 	// Check for shutdown only after registering the append. Otherwise, a shutdown could miss a forwarded append and
 	// close the connection before its reply.
 	if err == nil && s.ctx.Err() == nil {
-		passes, err = s.check(h.id, &f)
+		forward, err = s.check(h.id, &f)
 	}
-	if passes {
+	if forward {
 		s.unread = s.request
 	} else {
 		s.appends.release(id)
@@ -145,7 +145,7 @@ func (s *session) readRest(h head, id messages.ID) (messages.Frame, error) {
 
 // check reports whether a request may be forwarded to the server. If not, it sends the client an error reply under the
 // client's correlation ID id, or returns an error that closes the connection.
-func (s *session) check(id messages.ID, f *messages.Frame) (passes bool, err error) {
+func (s *session) check(id messages.ID, f *messages.Frame) (forward bool, err error) {
 	switch {
 	case f.Trusted:
 		return false, errors.New("the client sent a trusted write, which only nodes may send")
@@ -156,14 +156,14 @@ func (s *session) check(id messages.ID, f *messages.Frame) (passes bool, err err
 	case f.Command == messages.IdentifyClient:
 		var m pb.IdentifyClient
 		if (messages.Reply{Command: f.Command, Body: f.Body}).Unmarshal(&m) == nil {
-			s.wide.Store(m.GetVersion() != 0)
+			s.uses64BitNumbers.Store(m.GetVersion() != 0)
 		}
 	case f.Command == messages.WriteEvents && countEvents(f.Body) > maxEvents:
-		return false, s.refuse(id, tcpext.TooLarge.Text(fmt.Sprintf("the gateway allows at most %d events in an append", maxEvents)))
+		return false, s.reject(id, tcpext.TooLarge.Text(fmt.Sprintf("the gateway allows at most %d events in an append", maxEvents)))
 	case f.Command == messages.TransactionStart: // only log it here, because the bridge sends the rejection
-		s.logRefusal(tcpext.Unsupported.Text("transactions"))
+		s.logRejection(tcpext.Unsupported.Text("transactions"))
 	case !s.bridge.HasCapacityFor(f.Command, s.g.cfg.MaxSubscriptions):
-		return false, s.refuse(id, fmt.Sprintf("the gateway allows at most %d subscriptions per connection; raise --max-subscriptions", s.g.cfg.MaxSubscriptions))
+		return false, s.reject(id, fmt.Sprintf("the gateway allows at most %d subscriptions per connection; raise --max-subscriptions", s.g.cfg.MaxSubscriptions))
 	}
 	return true, nil
 }
@@ -178,12 +178,12 @@ func countEvents(body []byte) (n int) {
 	return n
 }
 
-// refuse logs that a request exceeds one of the gateway's limits, and sends the client a BadRequest reply.
-func (s *session) refuse(id messages.ID, reason string) error {
-	s.logRefusal(reason)
+// reject logs that a request exceeds one of the gateway's limits, and sends the client a BadRequest reply.
+func (s *session) reject(id messages.ID, reason string) error {
+	s.logRejection(reason)
 	return s.send(id, messages.BadRequest, reason)
 }
 
-func (s *session) logRefusal(reason string) {
+func (s *session) logRejection(reason string) {
 	s.g.warn(s.ctx, "request refused", slog.String("client", s.RemoteAddr().String()), slog.String("reason", reason))
 }

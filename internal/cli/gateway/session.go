@@ -29,11 +29,11 @@ const (
 	// clientTimeout is how long a client may stay silent, or take to read one chunk of data, before we disconnect it.
 	clientTimeout = 10 * time.Second
 	writeSize     = 64 << 10 // the size of a chunk; each chunk gets its own write deadline
-	// drainTime is how long a closing connection stays open to deliver the replies to its pending appends.
-	drainTime = 5 * time.Second
-	// lingerTime is how long we wait after our last reply for the client to close the connection. If we closed it
+	// drainTimeout is how long a closing connection stays open to deliver the replies to its pending appends.
+	drainTimeout = 5 * time.Second
+	// lingerTimeout is how long we wait after our last reply for the client to close the connection. If we closed it
 	// first, unread requests would cause a TCP reset, and the client could lose replies that it has not read yet.
-	lingerTime = time.Second
+	lingerTimeout = time.Second
 )
 
 var (
@@ -50,13 +50,13 @@ type session struct {
 	bridge *bridge.Bridge
 	node   string // the address of the server node that handles this client's requests
 
-	ctx     context.Context //nolint:containedctx // when it ends, the bridge gets no further request
-	end     context.CancelCauseFunc
-	appends *appends
-	wide    atomic.Bool // whether the client uses 64-bit event numbers rather than 32-bit
+	ctx              context.Context //nolint:containedctx // once it is canceled, no more requests are forwarded
+	cancel           context.CancelCauseFunc
+	appends          *appends
+	uses64BitNumbers atomic.Bool // whether the client uses 64-bit event numbers rather than 32-bit
 
-	// excusedUntil extends the read timeout while a client downloads a large reply. It is nil until first needed.
-	excusedUntil atomic.Pointer[time.Time]
+	// extendedReadDeadline keeps a silent client connected while it downloads a large reply. It starts as nil.
+	extendedReadDeadline atomic.Pointer[time.Time]
 
 	// These fields need no lock, because only Read uses them.
 	in      *bufio.Reader
@@ -64,15 +64,15 @@ type session struct {
 	request []byte // the most recent request, encoded for the bridge
 	unread  []byte // the part of the request that the bridge has not read yet
 
-	turn chan struct{} // a mutex that serializes writes to the socket, and guards shut
-	shut bool          // once set, all further writes are discarded
+	writeLock    chan struct{} // a mutex that serializes writes to the socket, and guards writesClosed
+	writesClosed bool          // once set, all further writes are discarded
 }
 
 // serve forwards one client's requests to the server until the connection closes, and then logs why it closed.
 func (g *Gateway) serve(ctx context.Context, nc net.Conn) {
-	s := &session{Conn: nc, g: g, appends: newAppends(g.large), turn: make(chan struct{}, 1)}
+	s := &session{Conn: nc, g: g, appends: newAppends(g.large), writeLock: make(chan struct{}, 1)}
 	s.in = bufio.NewReader(timedReader{s})
-	s.ctx, s.end = context.WithCancelCause(ctx)
+	s.ctx, s.cancel = context.WithCancelCause(ctx)
 
 	var goroutines sync.WaitGroup
 	defer goroutines.Wait()
@@ -121,7 +121,7 @@ func (g *Gateway) serve(ctx context.Context, nc net.Conn) {
 
 // Close closes the socket immediately, without waiting for pending replies.
 func (s *session) Close() error {
-	s.end(errClosed)
+	s.cancel(errClosed)
 	return s.Conn.Close()
 }
 
@@ -131,23 +131,23 @@ func (s *session) drain(served <-chan struct{}) {
 	<-s.ctx.Done()
 	cause := context.Cause(s.ctx)
 	defer s.bridge.Close(cause)
-	late := time.AfterFunc(drainTime, func() { s.bridge.Close(cause) }) // this also unblocks a stalled write
-	defer late.Stop()
+	closeTimer := time.AfterFunc(drainTimeout, func() { s.bridge.Close(cause) }) // this also unblocks a stalled write
+	defer closeTimer.Stop()
 
 	s.appends.waitForAll(served)
-	s.turn <- struct{}{}
-	s.shut = true
-	<-s.turn
+	s.writeLock <- struct{}{}
+	s.writesClosed = true
+	<-s.writeLock
 
 	if half, ok := s.Conn.(interface{ CloseWrite() error }); ok && half.CloseWrite() == nil {
-		late.Reset(lingerTime)
+		closeTimer.Reset(lingerTimeout)
 		<-served
 	}
 }
 
 // sendHeartbeats sends the client periodic heartbeats until the session is canceled.
 func (s *session) sendHeartbeats() {
-	limit := appendTime + s.g.nodes.options.Timeout
+	limit := appendTimeout + s.g.nodes.options.Timeout
 	ticker := time.NewTicker(heartbeatInterval)
 	defer ticker.Stop()
 
@@ -159,11 +159,11 @@ func (s *session) sendHeartbeats() {
 		}
 
 		// Disconnect a client whose append is stuck. Otherwise, the append would hold its memory forever.
-		if s.appends.hasOlder(limit) {
-			s.end(fmt.Errorf("no reply to an append within %s of its first byte", limit))
+		if s.appends.hasOlderThan(limit) {
+			s.cancel(fmt.Errorf("no reply to an append within %s of its first byte", limit))
 		}
 		if err := s.send(messages.ID(uuid.New()), messages.HeartbeatRequest, ""); err != nil {
-			s.end(err)
+			s.cancel(err)
 		}
 	}
 }
@@ -176,9 +176,9 @@ func (s *session) send(id messages.ID, c messages.Command, text string) error {
 
 // write sends complete frames to the client. If that fails or times out, it closes the connection.
 func (s *session) write(frames []byte) error {
-	s.turn <- struct{}{}
-	defer func() { <-s.turn }()
-	if s.shut {
+	s.writeLock <- struct{}{}
+	defer func() { <-s.writeLock }()
+	if s.writesClosed {
 		return nil
 	}
 
@@ -187,13 +187,13 @@ func (s *session) write(frames []byte) error {
 		// for silence as long as it keeps reading.
 		if len(frames) > writeSize {
 			until := time.Now().Add(clientTimeout + heartbeatInterval)
-			s.excusedUntil.Store(&until)
+			s.extendedReadDeadline.Store(&until)
 		}
 		_ = s.SetWriteDeadline(time.Now().Add(clientTimeout)) // if this fails, the Write below fails too
 		if _, err := s.Conn.Write(part); err != nil {
-			err = explain(err, errNotReading)
-			s.shut = true // a frame may be half written, so no other frame can follow
-			s.end(err)
+			err = disconnectReason(err, errNotReading)
+			s.writesClosed = true // a frame may be half written, so no other frame can follow
+			s.cancel(err)
 			_ = s.Conn.Close()
 			return err
 		}
@@ -209,19 +209,19 @@ func (r timedReader) Read(b []byte) (int, error) {
 	for deadline := time.Now().Add(clientTimeout); ; {
 		_ = r.s.SetReadDeadline(deadline) // if this fails, the Read below fails too
 		n, err := r.s.Conn.Read(b)
-		until := r.s.excusedUntil.Load()
+		until := r.s.extendedReadDeadline.Load()
 		if n > 0 || !errors.Is(err, os.ErrDeadlineExceeded) || until == nil || !until.After(deadline) {
-			return n, explain(err, errSilent)
+			return n, disconnectReason(err, errSilent)
 		}
 		deadline = *until
 	}
 }
 
-// explain turns a socket error into a disconnect reason for the log. For a timeout, it returns late.
-func explain(err, late error) error {
+// disconnectReason turns a socket error into a disconnect reason for the log. For a timeout, it returns timeoutErr.
+func disconnectReason(err, timeoutErr error) error {
 	switch {
 	case errors.Is(err, os.ErrDeadlineExceeded):
-		return late
+		return timeoutErr
 	// A client that closes with a heartbeat still unread causes a reset, so treat that as a normal disconnect.
 	case sockerr.IsReset(err), errors.Is(err, syscall.EPIPE):
 		return io.EOF

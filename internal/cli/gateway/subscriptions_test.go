@@ -196,7 +196,7 @@ func TestOnlyARepeatedDeliveryHasARetryCount(t *testing.T) {
 	})
 }
 
-func TestAGroupOnAllIsRefusedAsOverTCP(t *testing.T) {
+func TestAGroupOnAllIsRejectedAsOverTCP(t *testing.T) {
 	t.Parallel()
 	inWorld(t, Config{}, func(w *world) {
 		c := w.compare(admin)

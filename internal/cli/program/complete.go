@@ -65,10 +65,10 @@ func CompleteNames(parser *kong.Kong, args []string, names func(Request) []strin
 
 // complete returns the completions for the last of words. If that word should be a file name, it sets files instead.
 func complete(root *kong.Node, words []string, names func(Request) []string) (found []string, files bool) {
-	r, onlyArguments := follow(root, words[:len(words)-1])
+	r, onlyArguments := parseWords(root, words[:len(words)-1])
 	r.Prefix = words[len(words)-1]
 
-	var joined string // the "--flag=" to put back before each completion, if the word has that form
+	var flagPrefix string // the "--flag=" to put back before each completion, if the word has that form
 	waiting := r.Value != nil && r.Value.Flag != nil
 	if !waiting && !onlyArguments && strings.HasPrefix(r.Prefix, "-") {
 		name, value, hasValue := strings.Cut(r.Prefix, "=")
@@ -77,9 +77,9 @@ func complete(root *kong.Node, words []string, names func(Request) []string) (fo
 			for _, f := range slices.Concat(r.Command.AllFlags(true)...) {
 				found = append(found, "--"+f.Name)
 			}
-			return offered(found, r.Prefix, ""), false
+			return filterCompletions(found, r.Prefix, ""), false
 		}
-		r.Value, r.Prefix, joined = flag.Value, value, name+"="
+		r.Value, r.Prefix, flagPrefix = flag.Value, value, name+"="
 	}
 
 	switch v := r.Value; {
@@ -96,12 +96,12 @@ func complete(root *kong.Node, words []string, names func(Request) []string) (fo
 	default:
 		found = names(r)
 	}
-	return offered(found, r.Prefix, joined), false
+	return filterCompletions(found, r.Prefix, flagPrefix), false
 }
 
-// follow parses the words before the cursor to find out which command, flag or argument is being completed. r.Value is
-// nil if no flag or argument expects the next word. onlyArguments is true if "--" has ended the flags.
-func follow(root *kong.Node, words []string) (r Request, onlyArguments bool) {
+// parseWords parses the words before the cursor to find out which command, flag or argument is being completed. r.Value
+// is nil if no flag or argument expects the next word. onlyArguments is true if "--" has ended the flags.
+func parseWords(root *kong.Node, words []string) (r Request, onlyArguments bool) {
 	r = Request{Command: root, Given: map[string]string{}}
 	var waiting *kong.Flag // the flag whose value comes next, if any
 	arguments := 0
@@ -149,9 +149,9 @@ func findFlag(command *kong.Node, word string) *kong.Flag {
 	return nil
 }
 
-// offered returns the words that start with prefix, and prepends before to each. It omits words with control
+// filterCompletions returns the words that start with prefix, and prepends before to each. It omits words with control
 // characters, because a terminal or shell could interpret them as commands.
-func offered(words []string, prefix, before string) (found []string) {
+func filterCompletions(words []string, prefix, before string) (found []string) {
 	isCommand := func(r rune) bool { return unicode.IsControl(r) || unicode.Is(unicode.Bidi_Control, r) }
 	for _, word := range words {
 		if word != "" && word != filesAnswer && strings.HasPrefix(word, prefix) && utf8.ValidString(word) && !strings.ContainsFunc(word, isCommand) {

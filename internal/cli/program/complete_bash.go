@@ -34,7 +34,7 @@ const specialInDoubleQuotes = "$`\"\\"
 // separating space, the last word is empty. quote is the quote character that is still open at the end, or 0.
 func splitLine(line string) (words []string, quote rune) {
 	var word strings.Builder
-	begun, escaped := false, false
+	inWord, escaped := false, false
 	for _, r := range line {
 		switch {
 		case escaped && r == '\n': // a backslash before a newline continues the line
@@ -53,16 +53,16 @@ func splitLine(line string) (words []string, quote rune) {
 		case quote == 0 && (r == '\'' || r == '"'):
 			quote = r
 		case quote == 0 && (r == ' ' || r == '\t' || r == '\n'):
-			if begun {
+			if inWord {
 				words = append(words, word.String())
 			}
 			word.Reset()
-			begun = false
+			inWord = false
 			continue
 		default:
 			word.WriteRune(r)
 		}
-		begun = true
+		inWord = true
 	}
 	return append(words, word.String()), quote
 }

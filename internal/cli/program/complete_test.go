@@ -33,7 +33,7 @@ func complete(t *testing.T, names []string, args ...string) (lines []string, ask
 	return strings.FieldsFunc(out.String(), func(r rune) bool { return r == '\n' }), asked
 }
 
-func TestCompletionKnowsTheWordsBeforeIt(t *testing.T) {
+func TestCompletionUsesTheWordsBeforeIt(t *testing.T) {
 	for _, line := range []string{
 		`p read --connect tcp://a:b@c:1?d=e -f -n 3 x`,
 		`p  cat --connect='tcp://a:b@c:1?d=e' -- x`,

@@ -31,9 +31,9 @@ var ownVariable = regexp.MustCompile(`^(GOEVENTSTORE_(URL|PASSWORD)$|CHIEF_|COS_
 // FindPasswords looks for passwords in the arguments and environment variables of a program. parsed may be nil.
 func FindPasswords(parsed *kong.Context, args, environ []string) (p Passwords) {
 	values := slices.Clone(args)
-	// inPlace exempts a value from redaction because it was passed in the right place. Its password is often an
+	// exempt excludes a value from redaction because it was passed in the right place. Its password is often an
 	// ordinary word such as "admin", and redacting that word would garble unrelated messages.
-	inPlace := func(value string) {
+	exempt := func(value string) {
 		if i := slices.IndexFunc(values, func(v string) bool { return v == value || strings.HasSuffix(v, "="+value) }); i >= 0 {
 			values = slices.Delete(values, i, i+1)
 		}
@@ -59,8 +59,8 @@ func FindPasswords(parsed *kong.Context, args, environ []string) (p Passwords) {
 			switch {
 			case IsConnectionFlag(step.Flag), step.Positional != nil && step.Positional.Name == ConnectionArgument:
 				p.targets = append(p.targets, parsed.Value(step).String())
-			case step.Flag != nil && step.Flag.PlaceHolder == "URL" && hasClearLogin(parsed.Value(step).String()):
-				inPlace(parsed.Value(step).String())
+			case step.Flag != nil && step.Flag.PlaceHolder == "URL" && hasUnambiguousLogin(parsed.Value(step).String()):
+				exempt(parsed.Value(step).String())
 			}
 		}
 	}
@@ -68,7 +68,7 @@ func FindPasswords(parsed *kong.Context, args, environ []string) (p Passwords) {
 	for _, text := range p.targets {
 		// Keep redacting a string like kurrentdb://admin:1234. The gateway logs it, and its port is likely a password.
 		if t, _ := target.Parse(text); !strings.HasPrefix(t.Addr, "admin:") && !strings.HasPrefix(t.Addr, "ops:") {
-			inPlace(text)
+			exempt(text)
 		}
 	}
 
@@ -78,8 +78,8 @@ func FindPasswords(parsed *kong.Context, args, environ []string) (p Passwords) {
 	return p
 }
 
-// hasClearLogin reports whether text is a URL with unambiguous credentials, so that all parsers agree on the password.
-func hasClearLogin(text string) bool {
+// hasUnambiguousLogin reports whether text is a URL with credentials that every URL parser would read the same way.
+func hasUnambiguousLogin(text string) bool {
 	u, err := url.Parse(text)
 	return err == nil && u.User != nil && strings.Count(text, "@") == 1
 }
@@ -91,7 +91,7 @@ func (p *Passwords) add(password string) {
 	}
 	quoted := strconv.Quote(password)
 	for _, form := range []string{password, quoted, strconv.Quote(quoted), fmt.Sprintf("%+q", password), url.PathEscape(password), escapeBytes(password)} {
-		p.misplaced = append(p.misplaced, lower(form))
+		p.misplaced = append(p.misplaced, lowerASCII(form))
 	}
 }
 
@@ -112,8 +112,8 @@ func escapeBytes(s string) string {
 	return b.String()
 }
 
-// lower converts only ASCII letters to lower case, so that byte offsets in the result are also valid in s.
-func lower(s string) string {
+// lowerASCII converts only ASCII letters to lower case, so that byte offsets in the result are also valid in s.
+func lowerASCII(s string) string {
 	b := []byte(s)
 	for i, c := range b {
 		if 'A' <= c && c <= 'Z' {
@@ -143,8 +143,8 @@ func (p Passwords) Hide(err error) error {
 // or the environment, or that are too short to be redacted on their own.
 var urlPassword = regexp.MustCompile(`(://[^\s:@/]*:)\S*@`)
 
-// leastPart is the length in bytes of the shortest password fragment that is redacted.
-const leastPart = 4
+// minFragment is the length in bytes of the shortest password fragment that is redacted.
+const minFragment = 4
 
 // hide replaces known passwords in message with "...". A message may quote only part of a password, so any run of whole
 // words that occurs in a password is replaced too.
@@ -153,7 +153,7 @@ func (p Passwords) hide(message string) string {
 		return message
 	}
 
-	text := lower(message)
+	text := lowerASCII(message)
 	inWord := func(i int) bool { return 0 < i && i < len(text) && isWordByte(text[i-1]) && isWordByte(text[i]) }
 	var b strings.Builder
 	for i := 0; i < len(text); {
@@ -168,7 +168,7 @@ func (p Passwords) hide(message string) string {
 			n--
 		}
 
-		if n < leastPart {
+		if n < minFragment {
 			b.WriteByte(message[i])
 			i++
 			continue

@@ -35,8 +35,8 @@ func IsMisplacedTarget(err error) bool {
 // ConnectionArgument is the name of a positional argument that takes a connection string.
 const ConnectionArgument = "connection"
 
-// IsConnectionFlag reports whether a flag takes a connection string, which its placeholder indicates. Password redaction
-// and shell completion depend on this. flag may be nil.
+// IsConnectionFlag reports whether a flag takes a connection string, which its placeholder indicates. Password
+// redaction and shell completion depend on this. flag may be nil.
 func IsConnectionFlag(flag *kong.Flag) bool {
 	return flag != nil && flag.PlaceHolder == "CONNECTION"
 }

@@ -22,11 +22,11 @@ var endOfAll = tcpext.Position{Commit: -1, Prepare: -1}
 
 // wholePage tracks a page of $all while it is filled, which can take several gRPC reads. It implements bridge.Whole.
 type wholePage struct {
-	reader bridge.Reader
-	filter *pb.Filter             // the filter that the server applies, or nil
-	picks  func(*rpc.Record) bool // the filter that the gateway applies, or nil to keep every event
-	window int32                  // how many more events may be examined for this page
-	room   int32                  // how many more events may be added to this page
+	reader   bridge.Reader
+	filter   *pb.Filter             // the filter that the server applies, or nil
+	matches  func(*rpc.Record) bool // the filter that the gateway applies, or nil to keep every event
+	window   int32                  // how many more events may be examined for this page
+	capacity int32                  // how many more events may be added to this page
 
 	start, next tcpext.Position
 	end         bool
@@ -64,9 +64,9 @@ func exactStart(p tcpext.Position, backward bool) tcpext.Position {
 // maxPattern is the length of the longest regular expression that the gateway compiles itself.
 const maxPattern = 4 << 10
 
-// pickerOf compiles a filter into a function that matches events. It returns nil if the filter's regular expression is
-// too long or cannot be compiled here, in which case the server must do the filtering.
-func pickerOf(f *pb.Filter) func(*rpc.Record) bool {
+// compileFilter compiles a filter into a function that matches events. It returns nil if the filter's regular
+// expression is too long or cannot be compiled here, in which case the server must do the filtering.
+func compileFilter(f *pb.Filter) func(*rpc.Record) bool {
 	data := f.GetData()
 	matches := func(name string) bool {
 		return len(data) == 0 || slices.ContainsFunc(data, func(prefix string) bool { return strings.HasPrefix(name, prefix) })
@@ -97,13 +97,13 @@ func (r *read) serveAll(ctx context.Context) error {
 	}
 
 	from := tcpext.Position{Commit: m.Commit, Prepare: m.Prepare}
-	w := &wholePage{reader: r.Reader, filter: filtered.GetFilter(), window: math.MaxInt32, room: m.Count, start: from, next: from}
+	w := &wholePage{reader: r.Reader, filter: filtered.GetFilter(), window: math.MaxInt32, capacity: m.Count, start: from, next: from}
 	// Filter in the gateway if possible. A TCP server examines only a limited window of events for each page, and a
 	// filtered gRPC read has no such limit.
 	if filtered != nil && index.Of(w.filter) == "" {
-		w.picks = pickerOf(w.filter)
+		w.matches = compileFilter(w.filter)
 	}
-	if w.picks != nil {
+	if w.matches != nil {
 		w.filter, w.window = nil, cmp.Or(max(filtered.GetMaxSearchWindow(), 0), m.Count)
 	}
 
@@ -146,11 +146,11 @@ func (r *read) fillWhole(ctx context.Context, request messages.AllRead, w *whole
 	case w.start != endOfAll && (w.start.Commit < 0 || w.start.Prepare < 0):
 		return rpc.NewStatus(rpc.InvalidArgument, "Invalid position.")
 	// Look up the end of the log. A backward read can skip this if the first event that it gets will be the log's last.
-	case w.start == endOfAll && (!request.Backward || w.filter != nil || w.room < 1):
+	case w.start == endOfAll && (!request.Backward || w.filter != nil || w.capacity < 1):
 		last, err := r.LastOfAll(ctx)
 		w.start, w.next = endMarker(last), endMarker(last)
 		if err != nil || !request.Backward {
-			w.end = w.room > 0
+			w.end = w.capacity > 0
 			return err
 		}
 	}
@@ -158,8 +158,8 @@ func (r *read) fillWhole(ctx context.Context, request messages.AllRead, w *whole
 	from := exactStart(tcpext.Position{Commit: request.Commit, Prepare: request.Prepare}, request.Backward)
 	for w.HasCapacity() && w.window > 0 && !w.end {
 		m := request
-		m.Commit, m.Prepare, m.Count = from.Commit, from.Prepare, w.room
-		if w.picks != nil {
+		m.Commit, m.Prepare, m.Count = from.Commit, from.Prepare, w.capacity
+		if w.matches != nil {
 			m.Count = min(w.window, maxCount)
 		}
 		part, err := r.ReadPart(ctx, m, w.filter, w)
@@ -182,7 +182,7 @@ func (r *read) fillWhole(ctx context.Context, request messages.AllRead, w *whole
 	return nil
 }
 
-func (w *wholePage) HasCapacity() bool { return w.room > 0 && !w.reader.ExceedsFrame() }
+func (w *wholePage) HasCapacity() bool { return w.capacity > 0 && !w.reader.ExceedsFrame() }
 
 // Takes reports whether event e belongs in the page. It counts e against the search window either way.
 func (w *wholePage) Takes(e *rpc.Record, at tcpext.Position) bool {
@@ -191,9 +191,9 @@ func (w *wholePage) Takes(e *rpc.Record, at tcpext.Position) bool {
 	}
 
 	w.window--
-	if w.picks != nil && !w.picks(e) {
+	if w.matches != nil && !w.matches(e) {
 		return false
 	}
-	w.room--
+	w.capacity--
 	return true
 }

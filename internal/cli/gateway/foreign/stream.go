@@ -50,7 +50,7 @@ func (r *read) streamPage(ctx context.Context, m *messages.StreamRead) (page mes
 		return page, rpc.NewStatus(rpc.InvalidArgument, "maxCount should be positive. (Parameter 'maxCount')")
 	}
 
-	s := streamRange{StreamRead: m, number: -1, following: -1, firstNumber: -1, last: -1}
+	s := streamRange{StreamRead: m, lastAdded: -1, following: -1, firstNumber: -1, last: -1}
 	found, err := r.readRange(ctx, &s)
 	switch {
 	case err != nil || !found:
@@ -66,7 +66,7 @@ func (r *read) streamPage(ctx context.Context, m *messages.StreamRead) (page mes
 // streamRange tracks the progress of reading a range of event numbers. Each number is -1 while it is unknown.
 type streamRange struct {
 	*messages.StreamRead
-	number      int64 // the number of the event most recently added to the page
+	lastAdded   int64 // the number of the event most recently added to the page
 	following   int64 // the number of the first event received from beyond the range
 	firstNumber int64 // the number that the server skipped ahead to, if its first batch was empty
 	last        int64 // the number of the stream's last event
@@ -85,28 +85,28 @@ func (s *streamRange) limit() int64 {
 	return max(0, s.From-count+1)
 }
 
-// rest returns the start and count for reading the remainder of the range. The count is 0 if nothing remains. A
+// remainder returns the start and count for reading the remainder of the range. The count is 0 if nothing remains. A
 // backward read asks for one extra event, to find out whether the stream continues.
-func (s *streamRange) rest() (from, count int64) {
+func (s *streamRange) remainder() (from, count int64) {
 	switch {
-	case s.following >= 0, s.Backward && s.number == 0:
+	case s.following >= 0, s.Backward && s.lastAdded == 0:
 		return 0, 0
-	case s.number < 0 && s.Backward:
+	case s.lastAdded < 0 && s.Backward:
 		return s.From, int64(s.Count) + 1
-	case s.number < 0:
+	case s.lastAdded < 0:
 		return s.From, int64(s.Count)
 	case s.Backward:
-		return s.number - 1, s.number - s.limit() + 1
+		return s.lastAdded - 1, s.lastAdded - s.limit() + 1
 	}
-	return s.number + 1, s.limit() - s.number
+	return s.lastAdded + 1, s.limit() - s.lastAdded
 }
 
 // readRange adds the events in range s to the page, and reports whether the stream exists. If the gRPC call is
 // interrupted after delivering an event, a new call reads the remainder.
 func (r *read) readRange(ctx context.Context, s *streamRange) (found bool, err error) {
 	r.BeginPage()
-	for from, left := s.rest(); left > 0; from, left = s.rest() {
-		before := s.number
+	for from, left := s.remainder(); left > 0; from, left = s.remainder() {
+		before := s.lastAdded
 		err := r.ReadStream(ctx, s.StreamRead, from, left, func() bool {
 			if r.Got().Content == rpc.HasEvent {
 				left--
@@ -119,7 +119,7 @@ func (r *read) readRange(ctx context.Context, s *streamRange) (found bool, err e
 		if err == nil {
 			break
 		}
-		if !bridge.IsInterrupted(err) || s.number == before || ctx.Err() != nil {
+		if !bridge.IsInterrupted(err) || s.lastAdded == before || ctx.Err() != nil {
 			return false, err
 		}
 	}
@@ -145,7 +145,7 @@ func (r *read) visitRange(s *streamRange) bool {
 		}
 
 		r.AddEvent()
-		s.number = n
+		s.lastAdded = n
 		return !r.ExceedsFrame()
 	case rpc.HasFirstNumber:
 		if s.firstNumber < 0 {
@@ -166,8 +166,8 @@ func (r *read) visitRange(s *streamRange) bool {
 func (r *read) forwardPage(ctx context.Context, s *streamRange) (messages.StreamPage, error) {
 	page, end := messages.StreamPage{Last: s.last}, s.limit()
 	switch {
-	case s.number >= 0:
-		page.Next, page.EndOfStream = s.number+1, s.number >= s.last
+	case s.lastAdded >= 0:
+		page.Next, page.EndOfStream = s.lastAdded+1, s.lastAdded >= s.last
 	case s.firstNumber <= end:
 		page.Next, page.EndOfStream = min(end, s.last)+1, end >= s.last
 	case s.firstNumber != s.last+1: // the whole range lies before the first event that still exists
@@ -184,15 +184,15 @@ func (r *read) forwardPage(ctx context.Context, s *streamRange) (messages.Stream
 // backwardPage computes the next event number and the end-of-stream flag as a TCP server does for a backward read.
 func (r *read) backwardPage(ctx context.Context, s *streamRange) (page messages.StreamPage, err error) {
 	start := s.limit()
-	goesOn := s.following >= 0
-	if !goesOn && start > 0 && (s.number == start || start > s.last) {
+	hasMore := s.following >= 0
+	if !hasMore && start > 0 && (s.lastAdded == start || start > s.last) {
 		// No earlier events exist. Like a TCP server, report end of stream if they were truncated, but not if expired.
 		var lowest int64
-		lowest, goesOn, err = r.lowestNumber(ctx, s)
-		goesOn = goesOn && lowest < start
+		lowest, hasMore, err = r.lowestNumber(ctx, s)
+		hasMore = hasMore && lowest < start
 	}
 
-	if goesOn {
+	if hasMore {
 		return messages.StreamPage{Next: min(start-1, s.last), Last: s.last}, nil
 	}
 	return messages.StreamPage{Next: -1, Last: s.last, EndOfStream: true}, err
