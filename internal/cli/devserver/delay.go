@@ -41,13 +41,16 @@ func (d *delay) set(by time.Duration, take func() (releases []func())) {
 		d.stop = nil
 	}
 
-	if d.by, d.hold = by, take; by == 0 {
+	d.by = by
+	d.hold = take
+	if by == 0 {
 		d.release(len(d.holds))
 		return
 	}
 
 	d.step()
-	d.stop, d.stopped = make(chan struct{}), make(chan struct{})
+	d.stop = make(chan struct{})
+	d.stopped = make(chan struct{})
 	go d.run()
 }
 

@@ -29,7 +29,9 @@ func Configure(cfg *server.Config, useTLS bool) {
 	if cfg.HTTP == server.Off { // gRPC is served on the HTTP port, so that port must be enabled
 		cfg.HTTP = ""
 	}
-	cfg.Dialect.TLS, cfg.NoAuth, cfg.Projections = useTLS, cfg.NoAuth || !useTLS, true
+	cfg.Dialect.TLS = useTLS
+	cfg.NoAuth = cfg.NoAuth || !useTLS
+	cfg.Projections = true
 	cfg.EnableAtomPubOverHTTP = true
 }
 
@@ -83,7 +85,10 @@ func Start(ctx context.Context, cfg Config) (_ *Server, err error) {
 
 	s := &Server{cfg: cfg, connections: gate.New(), mu: make(lock, 1), paused: make(map[int]bool), isolated: make(map[int]bool)}
 	s.server = server.Config{
-		Dialect: cfg.Dialect, DB: cfg.DB, Logger: cfg.Logger, Listen: s.connections.Listen(withPortErrors(cfg.Listen)),
+		Dialect: cfg.Dialect,
+		DB:      cfg.DB,
+		Logger:  cfg.Logger,
+		Listen:  s.connections.Listen(withPortErrors(cfg.Listen)),
 	}
 	Configure(&s.server, cfg.TLS)
 	defer func() {
@@ -99,7 +104,8 @@ func Start(ctx context.Context, cfg Config) (_ *Server, err error) {
 		if err != nil {
 			return nil, fmt.Errorf("generate a certificate: %w", err)
 		}
-		s.server.TLS, s.server.AdvertiseHost = s.identity.Server, hostWithTLS
+		s.server.TLS = s.identity.Server
+		s.server.AdvertiseHost = hostWithTLS
 	}
 
 	if err := s.startOnFreePorts(); err != nil { //nolint:contextcheck // it does not wait
@@ -114,10 +120,11 @@ func Start(ctx context.Context, cfg Config) (_ *Server, err error) {
 // startNodes starts a fresh server or cluster and stores it in s.nodes. On failure, s.nodes is unchanged.
 func (s *Server) startNodes() error {
 	started, err := startNodes(s.cfg.Cluster, s.server)
-	if err == nil {
-		s.nodes = started
+	if err != nil {
+		return err
 	}
-	return err
+	s.nodes = started
+	return nil
 }
 
 // ConnectionString returns the connection string for official clients and for eventstore.Connect.

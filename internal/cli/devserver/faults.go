@@ -37,11 +37,10 @@ func (s *Server) reset(r *http.Request, _ nodes) error {
 		return statusError{err, http.StatusInternalServerError}
 	}
 
-	err := s.startNodes() //nolint:contextcheck // it does not wait
-	if err == nil {
-		err = s.nodes.WaitReady(r.Context())
+	if err := s.startNodes(); err != nil { //nolint:contextcheck // it does not wait
+		return statusError{err, http.StatusInternalServerError}
 	}
-	if err != nil {
+	if err := s.nodes.WaitReady(r.Context()); err != nil {
 		return statusError{err, http.StatusInternalServerError}
 	}
 	return nil
@@ -84,7 +83,8 @@ func (s *Server) onNode(f func(id int) error) serveFunc {
 // findNode resolves a node name, which is a number or "leader", to a node ID. For "leader", it waits until the cluster
 // has elected a leader.
 func (s *Server) findNode(ctx context.Context, n nodes, name string) (int, error) {
-	switch id, err := strconv.Atoi(name); {
+	id, err := strconv.Atoi(name)
+	switch {
 	case name == "leader" && s.cfg.Cluster == 0:
 		return 0, nil
 	case name == "leader":
@@ -143,13 +143,14 @@ func asCluster(n nodes) (*server.Cluster, error) {
 func (s *Server) inCluster(f func(c *server.Cluster, id int) error, flags map[int]bool, value bool) func(id int) error {
 	return func(id int) error {
 		c, err := asCluster(s.nodes)
-		if err == nil {
-			err = f(c, id)
+		if err != nil {
+			return err
 		}
-		if err == nil {
-			flags[id] = value
+		if err := f(c, id); err != nil {
+			return err
 		}
-		return err
+		flags[id] = value
+		return nil
 	}
 }
 

@@ -57,10 +57,11 @@ func (s *single) Start(int) error {
 	}
 
 	next, err := s.server.Load().Restart()
-	if err == nil {
-		s.server.Store(next)
+	if err != nil {
+		return err
 	}
-	return err
+	s.server.Store(next)
+	return nil
 }
 
 func (s *single) WaitReady(context.Context) error {

@@ -42,7 +42,8 @@ func (s *Server) startOnFreePorts() (err error) {
 		s.server.HTTP, s.server.TCP = loopback(port), loopback(tcp)
 
 		var failed *portError
-		if err = s.startNodes(); !errors.As(err, &failed) {
+		err = s.startNodes()
+		if !errors.As(err, &failed) {
 			return err
 		}
 

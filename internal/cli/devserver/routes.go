@@ -73,7 +73,8 @@ func (s *Server) Routes() http.Handler {
 			ctx, cancel := context.WithTimeoutCause(r.Context(), maxWait, fmt.Errorf("timed out after %v", maxWait))
 			defer cancel()
 
-			n, err := s.current(), route.check(r)
+			n := s.current()
+			err := route.check(r)
 			if err == nil {
 				err = route.serve(r.WithContext(ctx), n)
 			}

@@ -44,8 +44,11 @@ type pendingAppend struct {
 
 func newAppends(large chan struct{}) *appends {
 	return &appends{
-		large: large, lastID: messages.ID(uuid.New()), wakeAdd: make(chan struct{}, 1), wakeWaitForAll: make(chan struct{}, 1),
-		pending: make(map[messages.ID]pendingAppend),
+		large:          large,
+		lastID:         messages.ID(uuid.New()),
+		wakeAdd:        make(chan struct{}, 1),
+		wakeWaitForAll: make(chan struct{}, 1),
+		pending:        make(map[messages.ID]pendingAppend),
 	}
 }
 

@@ -61,7 +61,13 @@ func New(cfg Config) (*Gateway, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &Gateway{cfg: cfg, nodes: n, instance: uuid.New(), large: make(chan struct{}, maxLargeAppends), warnings: throttle.NewLimiter(1, warnInterval)}, nil
+	return &Gateway{
+		cfg:      cfg,
+		nodes:    n,
+		instance: uuid.New(),
+		large:    make(chan struct{}, maxLargeAppends),
+		warnings: throttle.NewLimiter(1, warnInterval),
+	}, nil
 }
 
 const textUnreachable = "the server cannot be reached"

@@ -51,11 +51,17 @@ func (g *Gateway) gossip(tcp, reached net.Addr) []byte {
 	httpHost = cmp.Or(g.cfg.AdvertiseHost, httpHost)
 
 	m := member{
-		InstanceID: g.instance, TimeStamp: time.Now().UTC().Truncate(time.Second), IsAlive: true,
-		State: "Master", // every client accepts this name, whereas old clients reject "Leader"
+		InstanceID: g.instance,
+		TimeStamp:  time.Now().UTC().Truncate(time.Second),
+		IsAlive:    true,
+		State:      "Master", // every client accepts this name, whereas old clients reject "Leader"
 		// .NET clients need the plain TCP port to be set even when they use TLS.
-		ExternalTCPIP: cmp.Or(g.cfg.AdvertiseHost, tcpHost), ExternalTCPPort: cmp.Or(g.cfg.AdvertisePort, tcpPort),
-		ExternalHTTPIP: httpHost, ExternalHTTPPort: httpPort, HTTPEndPointIP: httpHost, HTTPEndPointPort: httpPort,
+		ExternalTCPIP:    cmp.Or(g.cfg.AdvertiseHost, tcpHost),
+		ExternalTCPPort:  cmp.Or(g.cfg.AdvertisePort, tcpPort),
+		ExternalHTTPIP:   httpHost,
+		ExternalHTTPPort: httpPort,
+		HTTPEndPointIP:   httpHost,
+		HTTPEndPointPort: httpPort,
 	}
 	if g.cfg.TLS != nil {
 		m.ExternalSecureTCPPort = m.ExternalTCPPort
@@ -88,7 +94,8 @@ func (g *Gateway) serveGossip(ctx context.Context, socket net.Conn, tcp net.Addr
 
 	var body []byte
 	status, kind := http.StatusOK, "text/plain"
-	switch request, err := http.ReadRequest(bufio.NewReader(io.LimitReader(nc, maxGossipRequest))); {
+	request, err := http.ReadRequest(bufio.NewReader(io.LimitReader(nc, maxGossipRequest)))
+	switch {
 	case err != nil:
 		status, body = http.StatusBadRequest, []byte("This port of the gateway accepts only HTTP requests for /gossip.\n")
 	case request.Method != http.MethodGet || request.URL.Path != "/gossip":

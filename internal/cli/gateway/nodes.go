@@ -46,9 +46,14 @@ func newNodes(cfg *Config) (*nodes, error) {
 
 	n := new(nodes)
 	o := &n.options
-	o.Target, o.Dial, o.Logger = t.String(), cfg.Dial, cfg.Logger
-	o.Timeout, o.HeartbeatInterval, o.HeartbeatTimeout = 7*time.Second, target.KeepAlive, target.KeepAlive
-	switch t.Apply(o); {
+	o.Target = t.String()
+	o.Dial = cfg.Dial
+	o.Logger = cfg.Logger
+	o.Timeout = 7 * time.Second
+	o.HeartbeatInterval = target.KeepAlive
+	o.HeartbeatTimeout = target.KeepAlive
+	t.Apply(o)
+	switch {
 	case !o.GRPC:
 		return nil, errors.New("the gateway requires a gRPC connection string, such as kurrentdb://host:2113")
 	case o.User != "" || o.Password != "":

@@ -35,7 +35,9 @@ func (s *session) Write(b []byte) (int, error) {
 			f.Body, changed = []byte("Not Authenticated"), true
 		}
 		if id, ok := s.appends.clientID(f.ID); ok {
-			answered, f.ID, changed = append(answered, f.ID), id, true
+			answered = append(answered, f.ID)
+			f.ID = id
+			changed = true
 		}
 
 		if s.disconnectIfNotLeader(&f) {

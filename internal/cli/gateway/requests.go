@@ -42,13 +42,16 @@ const flagCredentials = 0x01
 // earlier request by the time we check the next request against the limits.
 func (s *session) Read(b []byte) (int, error) {
 	for len(s.unread) == 0 {
-		if s.unread = nil; cap(s.request) > maxRequest {
+		s.unread = nil
+		if cap(s.request) > maxRequest {
 			s.request = nil
 		}
-		if err := s.readRequest(); s.ctx.Err() != nil && len(s.unread) == 0 {
+		err := s.readRequest()
+		if s.ctx.Err() != nil && len(s.unread) == 0 {
 			_, _ = io.Copy(io.Discard, s.in) // discard further requests until either side closes the connection
 			return 0, context.Cause(s.ctx)
-		} else if err != nil {
+		}
+		if err != nil {
 			return 0, err
 		}
 	}

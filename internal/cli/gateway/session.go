@@ -85,7 +85,8 @@ func (g *Gateway) serve(ctx context.Context, nc net.Conn) {
 	// would each cost a server connection.
 	stop := context.AfterFunc(ctx, func() { _ = s.Close() })
 	_, err := s.peekHead()
-	if stop(); err != nil {
+	stop()
+	if err != nil {
 		if !errors.Is(err, io.EOF) && ctx.Err() == nil {
 			g.warn(ctx, "connection closed before its first frame", client, slog.Any("err", err))
 		}

@@ -79,7 +79,9 @@ func complete(root *kong.Node, words []string, names func(Request) []string) (fo
 			}
 			return filterCompletions(found, r.Prefix, ""), false
 		}
-		r.Value, r.Prefix, flagPrefix = flag.Value, value, name+"="
+		r.Value = flag.Value
+		r.Prefix = value
+		flagPrefix = name + "="
 	}
 
 	switch v := r.Value; {
@@ -110,7 +112,8 @@ func parseWords(root *kong.Node, words []string) (r Request, onlyArguments bool)
 		switch {
 		case waiting != nil && word == "=": // our older bash scripts pass the "=" of --flag=value as its own word
 		case waiting != nil:
-			r.Given[waiting.Name], waiting = word, nil
+			r.Given[waiting.Name] = word
+			waiting = nil
 		case word == "--" && !onlyArguments:
 			onlyArguments = true
 		case len(word) > 1 && word[0] == '-' && !onlyArguments:
@@ -142,7 +145,8 @@ func parseWords(root *kong.Node, words []string) (r Request, onlyArguments bool)
 // findFlag returns the flag that a word such as --output or -o names, or nil.
 func findFlag(command *kong.Node, word string) *kong.Flag {
 	for _, f := range command.Flags {
-		if word == "--"+f.Name || f.Short != 0 && word == "-"+string(f.Short) {
+		isShortForm := f.Short != 0 && word == "-"+string(f.Short)
+		if word == "--"+f.Name || isShortForm {
 			return f
 		}
 	}

@@ -41,7 +41,8 @@ func splitLine(line string) (words []string, quote rune) {
 			escaped = false
 			continue
 		case escaped:
-			if escaped = false; quote == '"' && !strings.ContainsRune(specialInDoubleQuotes, r) {
+			escaped = false
+			if quote == '"' && !strings.ContainsRune(specialInDoubleQuotes, r) {
 				word.WriteByte('\\')
 			}
 			word.WriteRune(r)

@@ -40,7 +40,8 @@ func FindPasswords(parsed *kong.Context, args, environ []string) (p Passwords) {
 	}
 
 	for _, pair := range environ {
-		switch name, value, _ := strings.Cut(pair, "="); {
+		name, value, _ := strings.Cut(pair, "=")
+		switch {
 		case !ownVariable.MatchString(name):
 		case strings.HasSuffix(name, "_PASSWORD"):
 			if slices.Contains(args, value) {

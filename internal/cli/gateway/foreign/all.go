@@ -104,7 +104,8 @@ func (r *read) serveAll(ctx context.Context) error {
 		w.matches = compileFilter(w.filter)
 	}
 	if w.matches != nil {
-		w.filter, w.window = nil, cmp.Or(max(filtered.GetMaxSearchWindow(), 0), m.Count)
+		w.filter = nil
+		w.window = cmp.Or(max(filtered.GetMaxSearchWindow(), 0), m.Count)
 	}
 
 	r.BeginPage()
@@ -114,7 +115,8 @@ func (r *read) serveAll(ctx context.Context) error {
 	switch {
 	case bridge.IsDenied(err):
 		r.BeginPage()
-		w.start, page.Result, page.Error = endOfAll, messages.ReadAllAccessDenied, textDenied
+		w.start = endOfAll
+		page.Result, page.Error = messages.ReadAllAccessDenied, textDenied
 	case isRefused:
 		r.BeginPage()
 		page.Result, page.Error = messages.ReadAllError, servertext.ReadAllError(refusal)
@@ -127,7 +129,8 @@ func (r *read) serveAll(ctx context.Context) error {
 	if page.Result != messages.ReadAllSuccess {
 		w.next, w.end = endOfAll, false
 	}
-	page.Commit, page.Prepare, page.NextCommit, page.NextPrepare = w.start.Commit, w.start.Prepare, w.next.Commit, w.next.Prepare
+	page.Commit, page.Prepare = w.start.Commit, w.start.Prepare
+	page.NextCommit, page.NextPrepare = w.next.Commit, w.next.Prepare
 	tail := page.AppendTo(nil)
 	if filtered != nil {
 		page.EndOfStream = w.end
@@ -158,7 +161,8 @@ func (r *read) fillWhole(ctx context.Context, request messages.AllRead, w *whole
 	from := exactStart(tcpext.Position{Commit: request.Commit, Prepare: request.Prepare}, request.Backward)
 	for w.HasCapacity() && w.window > 0 && !w.end {
 		m := request
-		m.Commit, m.Prepare, m.Count = from.Commit, from.Prepare, w.capacity
+		m.Commit, m.Prepare = from.Commit, from.Prepare
+		m.Count = w.capacity
 		if w.matches != nil {
 			m.Count = min(w.window, maxCount)
 		}

@@ -24,8 +24,11 @@ type client struct {
 // New returns the bridge.Foreign for one client. smallReads is how many small reads may run at a time.
 func New(timeout time.Duration, smallReads int, log *slog.Logger) bridge.Foreign {
 	return &client{
-		timeout: timeout, log: log,
-		reads: make(chan struct{}, maxReads), smallReads: make(chan struct{}, smallReads), largeReads: make(chan struct{}, 1),
+		timeout:    timeout,
+		log:        log,
+		reads:      make(chan struct{}, maxReads),
+		smallReads: make(chan struct{}, smallReads),
+		largeReads: make(chan struct{}, 1),
 	}
 }
 

@@ -139,7 +139,8 @@ func (r *read) visitRange(s *streamRange) bool {
 		if s.From < 0 && s.last < 0 {
 			s.last = n // use the first event of a read from the end, because the stream may grow during the call
 		}
-		if s.Backward && n < s.limit() || !s.Backward && n > s.limit() {
+		beyondRange := s.Backward && n < s.limit() || !s.Backward && n > s.limit()
+		if beyondRange {
 			s.following = n
 			return false
 		}
