@@ -236,12 +236,12 @@ func (w *world) storeWithRetries(m *messages.Append) int64 {
 		f, err := c.next()
 		_ = c.Close()
 		var done messages.AppendCompleted
-		var refusal pb.NotHandled
+		var rejection pb.NotHandled
 		switch {
 		case err != nil:
 		case f.Command == messages.NotHandled:
-			require.NoError(w, proto.Unmarshal(f.Body, &refusal))
-			require.NotEqual(w, pb.NotHandled_NotLeader, refusal.GetReason())
+			require.NoError(w, proto.Unmarshal(f.Body, &rejection))
+			require.NotEqual(w, pb.NotHandled_NotLeader, rejection.GetReason())
 		default:
 			require.Equal(w, messages.WriteEventsCompleted, f.Command, "%q", f.Body)
 			require.NoError(w, done.Decode(f.Body))

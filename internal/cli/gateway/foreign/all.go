@@ -111,15 +111,15 @@ func (r *read) serveAll(ctx context.Context) error {
 	r.BeginPage()
 	var page messages.AllPage
 	err = r.fillWhole(ctx, m, w)
-	refusal, isRefused := bridge.RejectionText(err)
+	rejection, isRejected := bridge.RejectionText(err)
 	switch {
 	case bridge.IsDenied(err):
 		r.BeginPage()
 		w.start = endOfAll
 		page.Result, page.Error = messages.ReadAllAccessDenied, textDenied
-	case isRefused:
+	case isRejected:
 		r.BeginPage()
-		page.Result, page.Error = messages.ReadAllError, servertext.ReadAllError(refusal)
+		page.Result, page.Error = messages.ReadAllError, servertext.ReadAllError(rejection)
 	case err != nil:
 		return err
 	case r.ExceedsFrame():
