@@ -12,8 +12,8 @@ import (
 	"github.com/goeventstore/eventstore/server"
 )
 
-// change runs f under the lock, so that it cannot overlap with a reset or another change. n is the cluster that the
-// request was meant for. If n has since been replaced or closed, change returns an error without calling f.
+// change runs f under the lock, so that it cannot overlap with a reset or another change. n is the server or cluster
+// that the request was meant for. If n has since been replaced or closed, change returns an error without calling f.
 func (s *Server) change(n nodes, f func() error) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()

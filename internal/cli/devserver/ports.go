@@ -9,7 +9,8 @@ import (
 	"strconv"
 )
 
-// These are EventStoreDB's default ports. In a cluster, each node's ports are PortStep above the previous node's.
+// The standard ports are EventStoreDB's defaults. In a cluster, each node's ports are PortStep above the previous
+// node's, as server.StartCluster assigns them.
 const (
 	StandardPort    = 2113
 	standardTCPPort = 1113

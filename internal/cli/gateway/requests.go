@@ -82,8 +82,8 @@ func (s *session) peekHead() (head, error) {
 	return head{messages.Command(b[prefixSize]), b[prefixSize+1], messages.ID(b[prefixSize+2:]), int(size)}, nil
 }
 
-// readRequest reads one request from the client and checks it. An accepted request is left in s.unread, to be forwarded
-// to the server. The gateway answers a rejected request itself.
+// readRequest reads one request from the client and checks it. An accepted request is left in s.unread for the bridge.
+// The gateway answers a rejected request itself.
 func (s *session) readRequest() error {
 	h, err := s.peekHead()
 	if err != nil {
@@ -146,7 +146,7 @@ func (s *session) readRest(h head, id messages.ID) (messages.Frame, error) {
 	return messages.ParseFrame(s.request[prefixSize:])
 }
 
-// check reports whether a request may be forwarded to the server. If not, it sends the client an error reply under the
+// check reports whether a request may be forwarded to the bridge. If not, it sends the client an error reply under the
 // client's correlation ID id, or returns an error that closes the connection.
 func (s *session) check(id messages.ID, f *messages.Frame) (forward bool, err error) {
 	switch {

@@ -29,7 +29,7 @@ const (
 	// clientTimeout is how long a client may stay silent, or take to read one chunk of data, before we disconnect it.
 	clientTimeout = 10 * time.Second
 	writeSize     = 64 << 10 // the size of a chunk; each chunk gets its own write deadline
-	// drainTimeout is how long a closing connection stays open to deliver the replies to its pending appends.
+	// drainTimeout is the longest that a closing connection waits for the replies to its pending appends.
 	drainTimeout = 5 * time.Second
 	// lingerTimeout is how long we wait after our last reply for the client to close the connection. If we closed it
 	// first, unread requests would cause a TCP reset, and the client could lose replies that it has not read yet.
@@ -126,8 +126,8 @@ func (s *session) Close() error {
 	return s.Conn.Close()
 }
 
-// drain shuts the connection down gracefully once the session is canceled. It lets the replies to pending appends reach
-// the client first, so that the client does not have to resend those appends.
+// drain closes the connection and the bridge once the session is canceled. It first waits a limited time for the
+// replies to pending appends, so that the client does not have to resend those appends.
 func (s *session) drain(served <-chan struct{}) {
 	<-s.ctx.Done()
 	cause := context.Cause(s.ctx)

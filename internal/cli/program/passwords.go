@@ -147,8 +147,8 @@ var urlPassword = regexp.MustCompile(`(://[^\s:@/]*:)\S*@`)
 // minFragment is the length in bytes of the shortest password fragment that is redacted.
 const minFragment = 4
 
-// hide replaces known passwords in message with "...". A message may quote only part of a password, so any run of whole
-// words that occurs in a password is replaced too.
+// hide replaces misplaced passwords in message with "...". A message may quote only part of a password, so hide
+// replaces any run of whole words that occurs in a password and has at least minFragment bytes.
 func (p Passwords) hide(message string) string {
 	if len(p.misplaced) == 0 {
 		return message

@@ -85,7 +85,7 @@ func (s *streamRange) limit() int64 {
 	return max(0, s.From-count+1)
 }
 
-// remainder returns the start and count for reading the remainder of the range. The count is 0 if nothing remains. A
+// remainder returns the start and count for reading the rest of the range. The count is 0 if nothing remains. A
 // backward read asks for one extra event, to find out whether the stream continues.
 func (s *streamRange) remainder() (from, count int64) {
 	switch {
