@@ -98,10 +98,10 @@ func Start(ctx context.Context, cfg Config) (_ *Server, err error) {
 	}()
 
 	if cfg.TLS {
-		if s.certDir, err = os.MkdirTemp("", "eventstore-dev-"); err == nil {
-			s.identity, err = localcert.New(s.certDir)
+		if s.certDir, err = os.MkdirTemp("", "eventstore-dev-"); err != nil {
+			return nil, fmt.Errorf("generate a certificate: %w", err)
 		}
-		if err != nil {
+		if s.identity, err = localcert.New(s.certDir); err != nil {
 			return nil, fmt.Errorf("generate a certificate: %w", err)
 		}
 		s.server.TLS = s.identity.Server

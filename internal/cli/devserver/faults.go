@@ -70,9 +70,11 @@ func always(f func()) serveFunc {
 func (s *Server) onNode(f func(id int) error) serveFunc {
 	return func(r *http.Request, n nodes) error {
 		id, err := s.findNode(r.Context(), n, r.PathValue("node"))
-		if err == nil {
-			err = s.change(n, func() error { return f(id) })
+		if err != nil {
+			return err
 		}
+
+		err = s.change(n, func() error { return f(id) })
 		if errors.Is(err, server.ErrNoNode) {
 			return fmt.Errorf("node %d is down: start it first", id)
 		}

@@ -120,10 +120,11 @@ func narrow(f *messages.Frame) bool {
 
 	narrowFields(m)
 	body, err := proto.MarshalOptions{AllowPartial: true}.Marshal(m.Interface())
-	if err == nil {
-		f.Body = body
+	if err != nil {
+		return false
 	}
-	return err == nil
+	f.Body = body
+	return true
 }
 
 // narrowFields replaces each 64-bit tombstone number in m with the 32-bit equivalent. It can safely check every int64

@@ -238,6 +238,7 @@ func CheckCommandLine(parsed *kong.Context, err error) error {
 	text := err.Error()
 	stray, unexpected := strings.CutPrefix(text, "unexpected argument ")
 	hasLogin := slices.ContainsFunc(parsed.Flags(), IsConnectionFlag)
+	mayBePassword := hasLogin || len(command.Positional) > 0 || !IsPlainWord(stray)
 	switch {
 	case suggestion.MatchString(text): // a near miss of a command or flag name is a typo, so it is safe to quote
 		return err
@@ -245,7 +246,7 @@ func CheckCommandLine(parsed *kong.Context, err error) error {
 		return fmt.Errorf("unknown flag, %s: write --flag VALUE as two arguments, and see %s --help", hidden, command.FullPath())
 	case unexpected && len(command.Children) > 0:
 		return fmt.Errorf("unknown command, %s: see %s --help, or try %s", hidden, command.FullPath(), suggestCommands(command, stray))
-	case unexpected && (hasLogin || len(command.Positional) > 0 || !IsPlainWord(stray)):
+	case unexpected && mayBePassword:
 		return errors.New("unexpected argument, " + hidden + ": the usage is " + command.Summary() + ". Quote any value that contains spaces")
 	}
 	return err

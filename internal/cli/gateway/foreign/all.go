@@ -143,13 +143,15 @@ func (r *read) serveAll(ctx context.Context) error {
 
 // fillWhole reads from $all until page w is full, its search window is used up, or the log has no more events.
 func (r *read) fillWhole(ctx context.Context, request messages.AllRead, w *wholePage) error {
+	isNegative := w.start.Commit < 0 || w.start.Prepare < 0
+	firstEventShowsEnd := request.Backward && w.filter == nil && w.capacity > 0
 	switch {
 	case request.Count > maxCount:
 		return rpc.NewStatus(rpc.InvalidArgument, textCountTooBig)
-	case w.start != endOfAll && (w.start.Commit < 0 || w.start.Prepare < 0):
+	case w.start != endOfAll && isNegative:
 		return rpc.NewStatus(rpc.InvalidArgument, "Invalid position.")
 	// Look up the end of the log. A backward read can skip this if the first event that it gets will be the log's last.
-	case w.start == endOfAll && (!request.Backward || w.filter != nil || w.capacity < 1):
+	case w.start == endOfAll && !firstEventShowsEnd:
 		last, err := r.LastOfAll(ctx)
 		w.start, w.next = endMarker(last), endMarker(last)
 		if err != nil || !request.Backward {

@@ -186,7 +186,8 @@ func (r *read) forwardPage(ctx context.Context, s *streamRange) (messages.Stream
 func (r *read) backwardPage(ctx context.Context, s *streamRange) (page messages.StreamPage, err error) {
 	start := s.limit()
 	hasMore := s.following >= 0
-	if !hasMore && start > 0 && (s.lastAdded == start || start > s.last) {
+	reachedRangeStart := s.lastAdded == start || start > s.last
+	if !hasMore && start > 0 && reachedRangeStart {
 		// No earlier events exist. Like a TCP server, report end of stream if they were truncated, but not if expired.
 		var lowest int64
 		lowest, hasMore, err = r.lowestNumber(ctx, s)
