@@ -11,14 +11,15 @@ import (
 	"strings"
 )
 
-// dataFolders has those of the vendor's images, the newer one first. The Dockerfile creates both.
+// dataFolders lists the data directories of the vendor's images, newest first. Our Dockerfile creates both.
 var dataFolders = []string{"var/lib/kurrentdb", "var/lib/eventstore"}
 
-// storage adds the directory for the events. A real server keeps them on disk unless MEM_DB is true, so they survive a
-// restart of the container even without a volume.
+// storage adds the --db flag, which selects the data directory. A real server stores events on disk unless MEM_DB is
+// true, so we do too. They then survive a restart of the container even without a volume.
 func (t *translation) storage() {
 	db, hasDB := t.get("DB")
 	if t.boolean("MEM_DB", false) {
+
 		if hasDB {
 			t.Ignored = append(t.Ignored, db.name)
 		}
@@ -31,17 +32,17 @@ func (t *translation) storage() {
 	if t.useVolume() {
 		return
 	}
+
 	_, onDisk := t.get("MEM_DB")
-	_, missing := fs.Stat(t.Root, dataFolders[0]) // outside of the image
+	_, missing := fs.Stat(t.Root, dataFolders[0]) // the directory is missing when running outside the image
 	if _, cluster := t.serve["--cluster"]; onDisk || missing == nil && !cluster {
 		t.useFolder(dataFolders[0])
 	}
 }
 
-// useVolume adds the data directory that is on a volume, and reports whether there is one. Of two volumes, it prefers the
-// one that has events.
+// useVolume points --db at a data directory that is on a mounted volume, and reports whether it found one.
 func (t *translation) useVolume() bool {
-	mounts, _ := fs.ReadFile(t.Root, "proc/self/mountinfo") // each container on Linux has it
+	mounts, _ := fs.ReadFile(t.Root, "proc/self/mountinfo") // every Linux container has this file
 	mounted := slices.DeleteFunc(slices.Clone(dataFolders), func(folder string) bool {
 		for line := range strings.Lines(string(mounts)) {
 			if fields := strings.Fields(line); len(fields) > 4 && strings.HasPrefix("/"+folder+"/", fields[4]+"/") {
@@ -53,6 +54,8 @@ func (t *translation) useVolume() bool {
 	if len(mounted) == 0 {
 		return false
 	}
+
+	// If both directories are on volumes, prefer the directory that already contains a database.
 	used := slices.IndexFunc(mounted, func(folder string) bool {
 		return exists(t.Root, folder+"/"+ownLog) || exists(t.Root, folder+"/"+realLog)
 	})
@@ -62,7 +65,7 @@ func (t *translation) useVolume() bool {
 
 func (t *translation) useFolder(folder string) { t.add("--db", filepath.Join(t.RootPath, folder)) }
 
-// Files that show which server has used a directory.
+// These file names reveal whether a data directory was used by this server or by a real server.
 const (
 	ownLog  = "eventstore.db"
 	realLog = "writer.chk"
@@ -83,7 +86,8 @@ func CheckData(folder fs.FS, path string) error {
 	return nil
 }
 
-// refuseFiles finds the configuration files that a real server would read. The image has none, so they were mounted.
+// refuseFiles reports an error for each configuration file that a real server would read, unless it only sets up
+// logging. The image contains no such files, so the user must have mounted them.
 func (t *translation) refuseFiles() {
 	for _, name := range []string{"kurrentdb", "eventstore"} {
 		for _, pattern := range []string{"*.conf", "config/*.json"} {
@@ -99,7 +103,7 @@ func (t *translation) refuseFiles() {
 	}
 }
 
-// configuresOnlyLogs reports whether a file is a JSON object that has no sections other than those for the log.
+// configuresOnlyLogs reports whether a file is a JSON object that contains nothing but logging sections.
 func (t *translation) configuresOnlyLogs(file string) bool {
 	text, _ := fs.ReadFile(t.Root, file) // if the file cannot be read, Unmarshal fails
 	var sections map[string]json.RawMessage

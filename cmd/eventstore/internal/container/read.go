@@ -8,27 +8,27 @@ import (
 	"strings"
 )
 
-// A setting is a variable or a flag with its value.
+// A setting is an environment variable or a command-line flag, with its value.
 type setting struct {
-	name  string // as the user wrote it
+	name  string // the name as the user wrote it
 	value string
 }
 
-// keyOf returns the form in which names are compared. A real server ignores case, "-" and "_", and "__" or ":" ends the
-// name of a section.
+// keyOf normalizes a setting's name for comparison. Like a real server, it ignores case, "-" and "_", and treats both
+// "__" and ":" as the separator after a section name.
 func keyOf(name string) string {
 	key := strings.Trim(strings.ReplaceAll(strings.ToLower(name), "__", ":"), ":")
 	return strings.ReplaceAll(strings.ReplaceAll(key, "_", ""), "-", "")
 }
 
-// prefixes has those of the variables. A later one has precedence.
+// prefixes lists the prefixes of the server's environment variables. If a setting has both, the later prefix wins.
 var prefixes = []string{"EVENTSTORE", "KURRENTDB"}
 
-// injected matches the variables that Kubernetes and container links add for a service with a name such as kurrentdb
-// or eventstore-http. The last one has EVENTSTORE_HTTP_PORT=tcp://10.0.0.1:2113.
+// injected matches environment variables that look like settings, but come from Kubernetes or container links. For
+// example, a service named eventstore-http causes EVENTSTORE_HTTP_PORT=tcp://10.0.0.1:2113.
 var injected = regexp.MustCompile(`^\w*?(_SERVICE_HOST=|_SERVICE_PORT(_\w+)?=|_PORT=(tcp|udp|sctp)://|_PORT_\d+_(TCP|UDP|SCTP)\w*=|_NAME=/|_ENV_)`)
 
-// readVariables returns the settings in an environment by their keys. An empty variable is not set.
+// readVariables returns the server settings in an environment, by normalized name. Empty variables count as unset.
 func readVariables(environ []string) map[string]setting {
 	found := make(map[string]setting)
 	for _, prefix := range prefixes {
@@ -43,14 +43,14 @@ func readVariables(environ []string) map[string]setting {
 	return found
 }
 
-// A flag is a setting on the command line. An argument that belongs to no flag has no name.
+// A flag is a setting on the command line. Its name is empty for a stray argument that belongs to no flag.
 type flag struct {
 	setting
-	args []string // the one or two arguments
+	args []string // the one or two arguments that the flag was parsed from
 }
 
-// readFlags splits a command line like a real server: --name=value, --name value, --name and --name+ for true, and
-// --name- for false. One dash is as good as two.
+// readFlags parses a command line the way a real server does. It accepts --name=value and --name value, with one dash
+// or two. --name and --name+ mean true, and --name- means false.
 func readFlags(args []string) (flags []flag) {
 	for len(args) > 0 {
 		name, value, joined := strings.Cut(args[0], "=")
@@ -66,6 +66,7 @@ func readFlags(args []string) (flags []flag) {
 		default:
 			value = "true"
 		}
+
 		flags, args = append(flags, flag{setting{name, value}, args[:n]}), args[n:]
 	}
 	return flags
@@ -77,7 +78,7 @@ func AsksForVersion(args []string) bool {
 	return slices.ContainsFunc(readFlags(args), func(f flag) bool { return f.key() == "version" && strings.EqualFold(f.value, "true") })
 }
 
-// key returns the key of a flag, which may begin with the section of the whole server, as in --KurrentDB:MemDb.
+// key returns the flag's normalized name. It removes a leading product name, as in --KurrentDB:MemDb.
 func (f flag) key() string {
 	key := keyOf(f.name)
 	if section, rest, ok := strings.Cut(key, ":"); ok && slices.Contains(prefixes, strings.ToUpper(section)) {
@@ -86,10 +87,11 @@ func (f flag) key() string {
 	return key
 }
 
-// plainName matches the part of a name that cannot be a mistyped value, as in "--certificate-password secret".
+// plainName matches the start of a setting's name, which is safe to print. The rest could be a secret, for example if
+// "--certificate-password secret" was passed as a single argument.
 var plainName = regexp.MustCompile(`^(?i:-*(?:kurrentdb|eventstore):)?[\w-]*`)
 
-// unknownName returns the name of an unknown setting for a message.
+// unknownName returns the setting's name for use in a message, without any part that could be a secret value.
 func (s setting) unknownName() string {
 	if plain := plainName.FindString(s.name); plain != s.name {
 		return plain + "..."
@@ -97,7 +99,7 @@ func (s setting) unknownName() string {
 	return s.name
 }
 
-// get returns the first of several names that is set. They are separated by spaces.
+// get looks up a setting by a space-separated list of alternative names. The first name that is set wins.
 func (t *translation) get(names string) (setting, bool) {
 	for name := range strings.FieldsSeq(names) {
 		if s, ok := t.settings[keyOf(name)]; ok {
@@ -107,12 +109,13 @@ func (t *translation) get(names string) (setting, bool) {
 	return setting{}, false
 }
 
-// boolean returns the value of a setting, or fallback without one. Like .NET, it accepts neither 1 nor yes.
+// boolean returns the value of a boolean setting, or fallback if it is not set. Like .NET, it rejects "1" and "yes".
 func (t *translation) boolean(names string, fallback bool) bool {
 	s, ok := t.get(names)
 	if !ok {
 		return fallback
 	}
+
 	value := strings.ToLower(strings.TrimSpace(s.value))
 	if value != "true" && value != "false" {
 		t.fail("%s must be true or false, got %q", s.name, s.value)
@@ -120,12 +123,14 @@ func (t *translation) boolean(names string, fallback bool) bool {
 	return value == "true"
 }
 
-// number returns the value of a setting, and whether it has a valid one.
+// number returns the value of an integer setting, and whether it is set and valid. It records an error if it is
+// invalid.
 func (t *translation) number(names string, least, most int) (int, bool) {
 	s, ok := t.get(names)
 	if !ok {
 		return 0, false
 	}
+
 	n, err := strconv.Atoi(strings.TrimSpace(s.value))
 	if err != nil || n < least || n > most {
 		t.fail("%s must be a number from %d to %d, got %q", s.name, least, most, s.value)

@@ -7,41 +7,41 @@ type effect int
 
 const (
 	supported       effect = iota
-	ignored                // it changes nothing that a test can rely on
-	refused                // it stops the start, unless it has an accepted value
-	refusedIfSecure        // the same, but the real server ignores it with INSECURE=true
+	ignored                // the setting changes nothing that a test can rely on
+	refused                // the server does not start, unless the setting has an accepted value
+	refusedIfSecure        // ignored with INSECURE=true, as on a real server, and otherwise refused
 )
 
-// A row has settings with the same effect.
+// A row lists settings that the image treats the same way.
 type row struct {
 	effect   effect
-	names    string // as in variables, without the prefix. SECTION__* stands for the rest of a section
-	accepted string // the values of a refused setting that ask for what the server does anyway
+	names    string // variable names without their prefix; SECTION__* matches the rest of a section
+	accepted string // values that are allowed because they ask for what this server does anyway
 	advice   string
 }
 
-// table has the options of the versions 4.1 to 26.1. The first row that matches a setting counts.
+// table lists the settings of server versions 4.1 to 26.1. The first row that matches a setting applies.
 var table = []row{
 	{effect: supported, names: `INSECURE CERTIFICATE_FILE CERTIFICATE_PRIVATE_KEY_FILE ALLOW_ANONYMOUS_STREAM_ACCESS ALLOW_ANONYMOUS_ENDPOINT_ACCESS
 		MEM_DB DB RUN_PROJECTIONS START_STANDARD_PROJECTIONS ENABLE_ATOM_PUB_OVER_HTTP DEV MAX_APPEND_SIZE MAX_APPEND_EVENT_SIZE ALLOW_UNKNOWN_OPTIONS`},
 	{effect: supported, names: strings.Join([]string{nodeIP, httpPort, enableTCP, tcpPort, advertisedHost, advertisedHTTPPort, advertisedTCPPort}, " ")},
 
-	// logs and statistics
+	// Settings for logs and statistics.
 	{effect: ignored, names: `LOG LOG_CONFIG LOG_LEVEL LOG_CONSOLE_FORMAT LOG_FILE_SIZE LOG_FILE_INTERVAL LOG_FILE_RETENTION_COUNT DISABLE_LOG_FILE
 		STRUCTURED_LOG LOG_HTTP_REQUESTS LOG_FAILED_AUTHENTICATION_ATTEMPTS STATS_PERIOD_SEC WRITE_STATS_TO_DB ENABLE_HISTOGRAMS TELEMETRY_OPTOUT
 		LOGGING__* METRICS__* OPEN_TELEMETRY__* TELEMETRY__*`},
-	// storage, caches and threads
+	// Settings that tune storage, caches and threads.
 	{effect: ignored, names: `INDEX CHUNK_SIZE CACHED_CHUNKS CHUNKS_CACHE_SIZE CHUNK_INITIAL_READER_COUNT MAX_MEM_TABLE_SIZE HASH_COLLISION_READ_LIMIT
 		INDEX_CACHE_DEPTH INDEX_CACHE_SIZE USE_INDEX_BLOOM_FILTERS OPTIMIZE_INDEX_MERGE MAX_AUTO_MERGE_INDEX_LEVEL STREAM_INFO_CACHE_CAPACITY
 		STREAM_EXISTENCE_FILTER_SIZE SKIP_DB_VERIFY SKIP_INDEX_VERIFY SKIP_INDEX_SCAN_ON_READS MIN_FLUSH_DELAY_MS UNSAFE_DISABLE_FLUSH_TO_DISK
 		WRITE_THROUGH UNBUFFERED REDUCE_FILE_CACHE_PRESSURE MAX_TRUNCATION BETTER_ORDERING WORKER_THREADS READER_THREADS_COUNT INITIALIZATION_THREADS
 		MONO_MIN_THREADPOOL_SIZE FORCE DEFINES DISABLE_SCAVENGE_MERGING ALWAYS_KEEP_SCAVENGED SCAVENGE_HISTORY_MAX_AGE SCAVENGE_BACKEND_PAGE_SIZE
 		SCAVENGE_BACKEND_CACHE_SIZE SCAVENGE_HASH_USERS_CACHE_CAPACITY`},
-	// timeouts and buffers
+	// Settings that tune timeouts and buffers.
 	{effect: ignored, names: `PREPARE_TIMEOUT_MS COMMIT_TIMEOUT_MS WRITE_TIMEOUT_MS KEEP_ALIVE_INTERVAL KEEP_ALIVE_TIMEOUT NODE_HEARTBEAT_INTERVAL
 		NODE_HEARTBEAT_TIMEOUT EXT_TCP_HEARTBEAT_INTERVAL EXT_TCP_HEARTBEAT_TIMEOUT TCP_PLUGIN__NODE_HEARTBEAT_INTERVAL TCP_PLUGIN__NODE_HEARTBEAT_TIMEOUT
 		TCP_PLUGIN__TCP_READ_TIMEOUT_MS CONNECTION_PENDING_SEND_BYTES_THRESHOLD CONNECTION_QUEUE_SIZE_THRESHOLD`},
-	// the traffic between the nodes of a cluster
+	// Settings for the traffic between cluster nodes.
 	{effect: ignored, names: `DISCOVER_VIA_DNS CLUSTER_DNS CLUSTER_GOSSIP_PORT GOSSIP_SEED GOSSIP_ON_SINGLE_NODE GOSSIP_INTERVAL_MS GOSSIP_TIMEOUT_MS
 		GOSSIP_ALLOWED_DIFFERENCE_MS LEADER_ELECTION_TIMEOUT_MS DEAD_MEMBER_REMOVAL_PERIOD_SEC NODE_PRIORITY UNSAFE_ALLOW_SURPLUS_NODES COMMIT_COUNT
 		PREPARE_COUNT REPLICATION_IP REPLICATION_PORT REPLICATION_HOST_ADVERTISE_AS REPLICATION_TCP_PORT_ADVERTISE_AS REPLICATION_HEARTBEAT_INTERVAL
@@ -50,10 +50,10 @@ var table = []row{
 		DISABLE_INTERNAL_TCP_TLS USE_INTERNAL_SSL SSL_TARGET_HOST SSL_VALIDATE_SERVER TRUSTED_ROOT_CERTIFICATES_PATH TRUSTED_ROOT_CERTIFICATE_STORE_NAME
 		TRUSTED_ROOT_CERTIFICATE_STORE_LOCATION TRUSTED_ROOT_CERTIFICATE_SUBJECT_NAME TRUSTED_ROOT_CERTIFICATE_THUMBPRINT
 		CERTIFICATE_RESERVED_NODE_COMMON_NAME DISABLE_CLIENT_AUTH_EKU_VALIDATION`},
-	// the web interface and HTTP caches
+	// Settings for the web UI and HTTP caching.
 	{effect: ignored, names: `DISABLE_ADMIN_UI ADMIN_ON_EXT DISABLE_HTTP_CACHING EXT_HTTP_PREFIXES ADD_INTERFACE_PREFIXES`},
 	{effect: refused, names: `CONNECTORS__ENABLED SCHEMA_REGISTRY__ENABLED`, accepted: "false", advice: noFeature},
-	// features whose calls fail
+	// Settings for features that this server lacks. They can be ignored, because calls to those features fail.
 	{effect: ignored, names: `PROJECTION_THREADS PROJECTIONS_QUERY_EXPIRY FAULT_OUT_OF_ORDER_PROJECTIONS PROJECTION_COMPILATION_TIMEOUT
 		PROJECTION_EXECUTION_TIMEOUT MAX_PROJECTION_STATE_SIZE MAX_PARTITION_STATE_CACHE_SIZE CONNECTORS__* AUTO_SCAVENGE__* LICENSING__*`},
 
@@ -78,7 +78,7 @@ var table = []row{
 	{effect: refusedIfSecure, names: `OVERRIDE_ANONYMOUS_ENDPOINT_ACCESS_FOR_GOSSIP`, accepted: "true", advice: noFeature},
 }
 
-// Settings that have several names. The first name that is set counts, as on a real server.
+// These settings have several alternative names. The first name that is set wins, as on a real server.
 const (
 	nodeIP             = `NODE_IP EXT_IP`
 	httpPort           = `NODE_PORT HTTP_PORT EXT_HTTP_PORT`
@@ -95,7 +95,7 @@ const (
 	usePEM    = "set KURRENTDB_CERTIFICATE_FILE and KURRENTDB_CERTIFICATE_PRIVATE_KEY_FILE to PEM files without a password"
 )
 
-// rowOf returns the row of a key, or nil for an unknown setting.
+// rowOf returns the table row for a normalized setting name, or nil if the setting is unknown.
 func rowOf(key string) *row {
 	for i := range table {
 		for name := range strings.FieldsSeq(table[i].names) {

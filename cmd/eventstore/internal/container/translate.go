@@ -33,12 +33,12 @@ type Result struct {
 	Ignored []string // the names of the settings that have no effect
 }
 
-// translation is the state of Translate.
+// translation holds the working state of one call to Translate.
 type translation struct {
 	*Input
 	Result
-	settings map[string]setting // those of the vendor, by key
-	serve    map[string]string  // the values of the flags of serve in Defaults and Args
+	settings map[string]setting // the real server's settings that the user gave, by normalized name
+	serve    map[string]string  // the values of the serve command's own flags in Defaults and Args
 	dialect  server.Dialect
 	problems []error
 }
@@ -48,6 +48,7 @@ type translation struct {
 func Translate(in *Input) (Result, error) {
 	t := &translation{Input: in, settings: readVariables(in.Environ), serve: make(map[string]string)}
 	t.Flags = slices.Clone(in.Defaults)
+
 	t.refuseFiles()
 	own, vendor := t.splitArgs()
 	if vendor {
@@ -58,18 +59,18 @@ func Translate(in *Input) (Result, error) {
 	if len(t.problems) > 0 {
 		return Result{}, errors.Join(t.problems...)
 	}
+
 	t.Flags = append(t.Flags, own...)
 	return t.Result, nil
 }
 
-// splitArgs returns the arguments that go to serve as they are, and whether the container has settings of the vendor.
-//
-// Both programs have some flags, such as --db. These alone do not count as the vendor's settings. The exception is
-// --insecure without a flag that only serve has: the image never needed it, and the vendor's does.
+// splitArgs separates the arguments of the serve command from the vendor's settings. It returns the arguments to pass
+// on unchanged, and whether the container has any vendor settings.
 func (t *translation) splitArgs() (own []string, vendor bool) {
 	for _, f := range readFlags(t.Defaults) {
 		t.serve[f.name] = f.value
 	}
+
 	vendor = len(t.settings) > 0
 	insecure, stray := false, false
 	for _, f := range readFlags(t.Args) {
@@ -88,6 +89,9 @@ func (t *translation) splitArgs() (own []string, vendor bool) {
 			vendor, insecure = vendor || !shared, insecure || f.name == "--insecure"
 		}
 	}
+
+	// Flags that both programs have, such as --db, do not count as vendor settings by themselves. The exception is
+	// --insecure without any serve-only flag, because only the vendor's image has ever needed --insecure.
 	if vendor = vendor || insecure && len(own) == 0; !vendor {
 		return t.Args, false
 	}
@@ -97,7 +101,7 @@ func (t *translation) splitArgs() (own []string, vendor bool) {
 	return own, true
 }
 
-// translate adds the flags for the vendor's settings.
+// translate converts the vendor's settings into flags of the serve command.
 func (t *translation) translate() {
 	names := server.DialectNames()
 	name := cmp.Or(t.serve["--dialect"], names[len(names)-1])
@@ -106,13 +110,16 @@ func (t *translation) translate() {
 		t.fail("--dialect: %w", err)
 		return
 	}
+
 	t.add("--dialect", name)
-	t.add("--any-host", true) // other containers use the name of the service
+	t.add("--any-host", true) // other containers connect by service name
+
 	insecure := t.boolean("INSECURE", false)
 	t.checkTable(insecure)
 	if !insecure {
 		t.security()
 	}
+
 	t.addresses()
 	t.advertise()
 	t.features()
@@ -127,7 +134,7 @@ func (t *translation) add(flag string, value any) {
 // before20 reports whether the dialect is older than 20.6, which made TLS the default and TCP optional.
 func (t *translation) before20() bool { return !t.dialect.TLS }
 
-// checkTable finds the settings that are unknown, refused or ignored.
+// checkTable records an error for each unknown or unsupported setting, and collects the settings that are ignored.
 func (t *translation) checkTable(insecure bool) {
 	allowUnknown := t.boolean("ALLOW_UNKNOWN_OPTIONS", false)
 	for _, key := range slices.Sorted(maps.Keys(t.settings)) {
@@ -136,6 +143,7 @@ func (t *translation) checkTable(insecure bool) {
 		if strings.HasSuffix(key, "password") {
 			isValue = func(accepted string) bool { return accepted == s.value }
 		}
+
 		switch {
 		case r == nil && !allowUnknown:
 			t.fail("%s is not a known setting: correct or remove it, or set KURRENTDB_ALLOW_UNKNOWN_OPTIONS=true", s.unknownName())
@@ -152,7 +160,7 @@ func (t *translation) checkTable(insecure bool) {
 	}
 }
 
-// security turns on authorization and TLS, which a real server has unless INSECURE is true.
+// security enables authorization and TLS, which a real server requires unless INSECURE is true.
 func (t *translation) security() {
 	t.add("--no-auth", false)
 	for _, name := range []string{"ALLOW_ANONYMOUS_STREAM_ACCESS", "ALLOW_ANONYMOUS_ENDPOINT_ACCESS"} {
@@ -161,6 +169,7 @@ func (t *translation) security() {
 			t.fail("%s can only be %t in this dialect: anonymous clients have access with --dialect 22.6 and older, but not in newer dialects", s.name, allowed)
 		}
 	}
+
 	cert, hasCert := t.get("CERTIFICATE_FILE")
 	key, hasKey := t.get("CERTIFICATE_PRIVATE_KEY_FILE")
 	insecure, explicit := t.get("INSECURE")
@@ -180,12 +189,13 @@ func (t *translation) security() {
 	}
 }
 
-// addresses adds those that the server listens on.
+// addresses adds the flags for the HTTP and TCP addresses that the server listens on.
 func (t *translation) addresses() {
 	ip, hasIP := t.get(nodeIP)
 	if ip.value = strings.TrimSpace(ip.value); hasIP && net.ParseIP(ip.value) == nil {
 		t.fail("%s must be an IP address, got %q", ip.name, ip.value)
 	}
+
 	address := func(flag, names string) string {
 		host, port, _ := net.SplitHostPort(t.serve[flag]) // serve checks its flags
 		if n, ok := t.number(names, 0, math.MaxUint16); ok {
@@ -193,15 +203,16 @@ func (t *translation) addresses() {
 		}
 		return net.JoinHostPort(cmp.Or(ip.value, host), port)
 	}
+
 	t.add("--http", address("--http", httpPort))
 	if tcp := address("--tcp", tcpPort); t.boolean(enableTCP, t.before20()) {
 		t.add("--tcp", tcp)
 	} else {
-		t.add("--tcp", "127.0.0.1:0") // serve always has this listener
+		t.add("--tcp", "127.0.0.1:0") // serve cannot disable TCP, so keep it on loopback
 	}
 }
 
-// advertise adds the addresses for gossip.
+// advertise adds the flags for the host and ports that the server announces to clients in gossip.
 func (t *translation) advertise() {
 	host, _, _ := net.SplitHostPort(t.serve["--http"])
 	if ip, ok := t.get(nodeIP); ok {
@@ -212,9 +223,10 @@ func (t *translation) advertise() {
 	} else if t.IP != "" && net.ParseIP(host).IsUnspecified() {
 		t.add("--advertise-host", t.IP)
 	}
+
 	port := func(flag, names string) {
 		for name := range strings.FieldsSeq(names) {
-			if n, _ := t.number(name, 0, math.MaxUint16); n > 0 { // 0 is the default
+			if n, _ := t.number(name, 0, math.MaxUint16); n > 0 { // 0 means that the port is not overridden
 				t.add(flag, n)
 				return
 			}
@@ -224,26 +236,28 @@ func (t *translation) advertise() {
 	port("--advertise-tcp-port", advertisedTCPPort)
 }
 
-// features adds the projections and the streams over HTTP.
+// features adds the flags that enable system projections and access to streams over HTTP.
 func (t *translation) features() {
-	dev, run := t.boolean("DEV", false), t.before20() // the vendor's old images have RunProjections: All
+	dev, run := t.boolean("DEV", false), t.before20() // the vendor's old images run all projections by default
 	if s, ok := t.get("RUN_PROJECTIONS"); ok {
 		kind := slices.Index([]string{"none", "0", "system", "1", "all", "2"}, strings.ToLower(strings.TrimSpace(s.value)))
 		if run = kind > 1; kind < 0 {
 			t.fail("%s must be None, System or All, got %q", s.name, s.value)
 		}
 	}
+
 	if start := t.boolean("START_STANDARD_PROJECTIONS", false); dev || run && start {
 		t.add("--projections", "system")
 	} else if run {
 		t.add("--projections", "stopped")
 	}
+
 	if t.boolean("ENABLE_ATOM_PUB_OVER_HTTP", false) || dev {
 		t.add("--enable-atom-pub-over-http", true)
 	}
 }
 
-// appendSize adds the limits of an append. The server checks their upper bounds, which depend on the dialect.
+// appendSize adds the flags that limit the size of an append. The server checks their maximums, which vary by dialect.
 func (t *translation) appendSize() {
 	if size, ok := t.number("MAX_APPEND_SIZE", 1, math.MaxInt32); ok {
 		t.add("--max-append-size", size)

@@ -14,14 +14,14 @@ import (
 	"github.com/goeventstore/eventstore/internal/protocol/streammeta"
 )
 
-// Positions in $all and event numbers in $ce- and $et- streams differ in a copy, so a checkpoint there must be translated.
-// The rule is that the translated checkpoint lies before the first event of the target that the reader has not handled.
-// Nothing is skipped then, and a handled event is delivered again only if the target has it after an unhandled one.
+// A copy changes the positions in $all and the event numbers in $ce- and $et- streams, so checkpoints need translation.
+// The translated checkpoint lies before the target's first event that the reader has not handled. The reader thus skips
+// nothing, and receives a handled event again only if the target stores it after an unhandled event.
 //
-// Events are matched by an eventRef, which is the same on both servers. There are two ways to apply the rule:
+// Events are matched by an eventRef, which is the same on both servers. There are two implementations:
 //
-//   - A search has the set of handled events, and reads the target once. It serves [Translate] and the groups of a file.
-//   - A translator reads both servers side by side, and continues in each round. It serves the groups of a server.
+//   - A search starts from the set of handled events and reads the target once. [Translate] and imports use it.
+//   - A translator reads both servers in step and resumes in each round. A copy between servers uses it.
 
 // ParseCheckpoint parses the string form of a checkpoint. A bare event number or position is taken to be that of the
 // last handled event.
@@ -34,6 +34,7 @@ func ParseCheckpoint(text string) (c eventstore.Checkpoint, err error) {
 	if err != nil {
 		return c, fmt.Errorf("a checkpoint must be the number or position of the last handled event, such as 41 or C:100/P:100, got %.50q", text)
 	}
+
 	state, err := checkpoints.Decode(c)
 	if state.IsPartitioned() {
 		return c, fmt.Errorf("the checkpoint %q is from a listener with partitions, and does not show how far all of them are; "+
@@ -46,7 +47,7 @@ func ParseCheckpoint(text string) (c eventstore.Checkpoint, err error) {
 	return c, err
 }
 
-// checkKind fails for a position in a single stream, and for an event number in $all.
+// checkKind returns an error if a checkpoint has the wrong form: $all needs a position, other streams an event number.
 func checkKind(stream string, at eventstore.Checkpoint) error {
 	_, isPosition := at.Position()
 	if !at.IsStart() && !at.IsEnd() && isPosition != (stream == eventstore.AllStreams) {
@@ -55,7 +56,7 @@ func checkKind(stream string, at eventstore.Checkpoint) error {
 	return nil
 }
 
-// checkEnd fails if a checkpoint is after an event that the source does not have. end is after its last event.
+// checkEnd returns an error if the checkpoint at lies past end, the checkpoint after the source's last event.
 func checkEnd(stream string, at, end eventstore.Checkpoint) error {
 	if at.Exclusive() && ordering.Before(end, at) {
 		return fmt.Errorf("checkpoint %q is beyond the end of %s in the source", at, stream)
@@ -63,8 +64,7 @@ func checkEnd(stream string, at, end eventstore.Checkpoint) error {
 	return nil
 }
 
-// endOf returns the checkpoint after the last event of a stream. It returns End if the metadata may hide all events, and the
-// server does not report the last number.
+// endOf returns the checkpoint after the last event of a stream, or End if that event's number is unknown.
 func endOf(ctx context.Context, s streamcopy.Server, stream string) (eventstore.Checkpoint, error) {
 	if stream == eventstore.AllStreams {
 		last, err := s.Last(ctx, stream)
@@ -73,11 +73,14 @@ func endOf(ctx context.Context, s streamcopy.Server, stream string) (eventstore.
 		}
 		return last.Checkpoint(), err
 	}
+
 	page, err := s.Page(ctx, stream, eventstore.End, 1, eventstore.Backward())
 	if err != nil || page.Last >= 0 {
 		return eventstore.After(page.Last), err
 	}
-	metadata, _ := s.Last(ctx, streammeta.Prefix+stream) // not every user may read them
+
+	// The stream looks empty, but its metadata may hide every event. Not every user may read the metadata.
+	metadata, _ := s.Last(ctx, streammeta.Prefix+stream)
 	if metadata.Event == nil {
 		return eventstore.Start, nil
 	}
@@ -97,8 +100,9 @@ type Translation struct {
 	Repeated int64
 }
 
-// Translate converts at, a reader's checkpoint in the source, to the one at which it resumes in the copy. stream is $all
-// or the stream of a category or event type, such as $ce-account. selection must match the streams that were copied.
+// Translate converts at, a reader's checkpoint in the source, to the checkpoint at which it resumes in the copy. stream
+// is $all or the stream of a category or event type, such as $ce-account. selection must match the streams that were
+// copied.
 func Translate(ctx context.Context, to, from streamcopy.Server, selection scope.Selection, stream string, at eventstore.Checkpoint) (Translation, error) {
 	switch {
 	case !scope.Renumbered(stream) && scope.OfServer(stream):
@@ -110,6 +114,7 @@ func Translate(ctx context.Context, to, from streamcopy.Server, selection scope.
 	case at.IsStart(), at.IsEnd():
 		return Translation{Checkpoint: at}, nil
 	}
+
 	if err := checkKind(stream, at); err != nil {
 		return Translation{}, err
 	}
@@ -120,6 +125,7 @@ func Translate(ctx context.Context, to, from streamcopy.Server, selection scope.
 	if err := checkEnd(stream, at, end); err != nil {
 		return Translation{}, fmt.Errorf("%w; check that it comes from this server", err)
 	}
+
 	handled, lastLink, err := readHandled(ctx, from, &selection, stream, at)
 	if err != nil {
 		return Translation{}, err
@@ -128,8 +134,9 @@ func Translate(ctx context.Context, to, from streamcopy.Server, selection scope.
 	if err != nil || result.Repeated == 0 || !lastLink.hasPosition {
 		return result, err
 	}
-	// Either the order differs, or the source's projection has skipped or lost links that the target has. In the second case
-	// the reader is past their events in $all, so those count as handled too.
+
+	// Some events seem to be repeated. Either the order differs, or the source's projection skipped or lost links that
+	// the target has. The reader is already past the events of those links in $all, so count them as handled.
 	handledInAll, _, err := readHandled(ctx, from, &selection, eventstore.AllStreams, eventstore.AfterPosition(lastLink.position))
 	if errors.Is(err, eventstore.ErrAccessDenied) {
 		return result, nil
@@ -137,12 +144,14 @@ func Translate(ctx context.Context, to, from streamcopy.Server, selection scope.
 	if err != nil {
 		return Translation{}, err
 	}
+
 	x := newSearchFor(to, &selection, stream, handled, handledInAll)
 	err = x.readNew(ctx)
 	return x.readers[0].result, err
 }
 
-// translateHandled waits until the target has each handled event that is readable in the source, and returns the checkpoint.
+// translateHandled finds the checkpoint on the target for a reader that has handled the given events. It waits until
+// the target has every handled event that is still readable in the source.
 func translateHandled(ctx context.Context, to, from streamcopy.Server, selection *scope.Selection, stream string, handled *Handled) (Translation, error) {
 	x := newSearchFor(to, selection, stream, handled)
 	r := &x.readers[0]
@@ -150,6 +159,7 @@ func translateHandled(ctx context.Context, to, from streamcopy.Server, selection
 		if err := x.readNew(ctx); err != nil {
 			return err
 		}
+
 		missing := x.missingEvents(r)
 		return streamcopy.EachIndex(ctx, len(missing), func(ctx context.Context, i int) error {
 			ref := missing[i]
@@ -172,8 +182,8 @@ func translateHandled(ctx context.Context, to, from streamcopy.Server, selection
 	return r.result, err
 }
 
-// readHandled returns the events before a checkpoint of $all or of a projection's stream. For the latter, it also returns the
-// origin of the last handled link.
+// readHandled collects the events that a reader at the given checkpoint has handled. If stream is a projection's stream
+// rather than $all, lastLink identifies the event for which the last handled link was written.
 func readHandled(
 	ctx context.Context, from streamcopy.Server, selection *scope.Selection, stream string, at eventstore.Checkpoint,
 ) (handled *Handled, lastLink origin, err error) {
@@ -192,6 +202,7 @@ func readHandled(
 		}
 		return true
 	})
+
 	if last.Event != nil && !last.All {
 		lastLink = originOf(&last.ResolvedEvent)
 	}

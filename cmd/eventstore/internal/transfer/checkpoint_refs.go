@@ -14,41 +14,44 @@ import (
 	"github.com/goeventstore/eventstore/internal/protocol/streammeta"
 )
 
-// eventRef names an event of $all, or the event that a projection's link was written for. It is the same on both servers.
+// eventRef identifies an event in a way that is the same on the source and the target. For a projection's link, it
+// identifies the event that the link was written for.
 type eventRef struct {
 	kind   refKind
 	stream string
 	number int64
-	linkID string // for the link of an application: its key in Handled.Links, if the ID of its target is known
+	linkID string // for an application's link: its key in Handled.Links, or "" if the linked event's ID is unknown
 }
 
 type refKind int
 
 const (
-	refNone           refKind = iota // a copy has no counterpart
-	refEvent                         // number is the event number
-	refFiller                        // the same
-	refDelete                        // number is from softDeleteAfter, or is hardDelete
-	refAppLink                       // the link of an application as a category shows it; number is that of the link itself
-	refUnnumberedLink                // the same, if only its linkID is known
+	refNone           refKind = iota // an event that has no counterpart in a copy
+	refEvent                         // an ordinary event, identified by its event number
+	refFiller                        // a placeholder for a deleted event, identified by its event number
+	refDelete                        // a stream deletion, whose number is hardDelete or comes from softDeleteAfter
+	refAppLink                       // an application's link seen in a category, identified by its own number
+	refUnnumberedLink                // an application's link whose number is unknown, identified by linkID
 )
 
-// softDeleteAfter returns the number that identifies a soft delete after the last event of a stream. Neither its ID nor its
-// number in the metadata can, because a copy has only some deletes of a stream, and writes them anew. The result is at least 1.
+// softDeleteAfter returns a number, at least 1, that identifies a soft delete by the stream's last event before it. The
+// delete's own ID and event number would not work: a copy keeps only some deletes, and writes them as new events.
 func softDeleteAfter(last int64) int64 { return last + 2 }
 
-// hardDelete is the number of a hard delete. It is beyond all event numbers, and survives programs that have only floats.
+// hardDelete is the number that identifies a hard delete. It is larger than any event number, but small enough to stay
+// exact in programs that parse JSON numbers as floats.
 const hardDelete = 1 << 40
 
-// matters reports whether a reader of the copy must get the event.
+// matters reports whether the event must be delivered to a reader of the copy.
 func (r eventRef) matters() bool { return r.kind != refNone && r.kind != refFiller }
 
-// isOptional reports whether a projection of the target may write no link for the event.
+// isOptional reports whether the target's projections might never write a link for the event.
 func (r eventRef) isOptional() bool { return r.matters() && r.kind != refEvent }
 
 func (r eventRef) isHardDelete() bool { return r.kind == refDelete && r.number == hardDelete }
 
-// mapKey returns the ref without what depends on the events before it.
+// mapKey returns the ref in a form that does not depend on where a read started. It drops the linkID of a numbered
+// link, because that ID includes a count of earlier links.
 func (r eventRef) mapKey() eventRef {
 	if r.kind == refAppLink {
 		r.linkID = ""
@@ -59,9 +62,10 @@ func (r eventRef) mapKey() eventRef {
 // Handled records which events a reader of $all or of a projection has handled, in a form that is independent of the
 // server. Export files store it.
 type Handled struct {
-	// Streams maps each stream to the number of its last handled event. The name of a metadata stream maps to the number
-	// of the last handled delete (see softDeleteAfter), where 0, which earlier releases wrote, covers every delete. For a
-	// reader of a category, "$ce-" followed by a stream's name maps to the number of that stream's last handled link.
+	// Streams maps each stream to the number of its last handled event. The name of a metadata stream maps to the
+	// number of the last handled delete (see softDeleteAfter), where 0, which earlier releases wrote, covers every
+	// delete. For a reader of a category, "$ce-" followed by a stream's name maps to the number of that stream's last
+	// handled link.
 	Streams map[string]int64 `json:"streams"`
 	// Links holds the handled application links whose numbers are unknown, keyed by the ID of the link target. A second
 	// link to the same event has the suffix #2.
@@ -70,7 +74,7 @@ type Handled struct {
 
 func newHandled() *Handled { return &Handled{map[string]int64{}, map[string]bool{}} }
 
-// handledName returns the key of Handled.Streams that has the number of the ref.
+// handledName returns the key under which Handled.Streams tracks this event.
 func (r eventRef) handledName() string {
 	switch r.kind {
 	case refDelete:
@@ -82,7 +86,7 @@ func (r eventRef) handledName() string {
 	}
 }
 
-// handledRef returns the ref that an element of Handled.Streams stands for.
+// handledRef converts an entry of Handled.Streams back into an eventRef.
 func handledRef(name string, number int64) eventRef {
 	if stream, ok := strings.CutPrefix(name, streammeta.Prefix); ok {
 		return eventRef{kind: refDelete, stream: stream, number: number}
@@ -93,7 +97,7 @@ func handledRef(name string, number int64) eventRef {
 	return eventRef{kind: refEvent, stream: name, number: number}
 }
 
-// isCoveredBy reports whether the event is handled if Handled.Streams has the number last for it.
+// isCoveredBy reports whether the event counts as handled, given the last handled number for its stream.
 func (r eventRef) isCoveredBy(last int64) bool {
 	coversEveryDelete := r.kind == refDelete && last == 0
 	return coversEveryDelete || (r.kind != refUnnumberedLink && r.number <= last)
@@ -104,13 +108,13 @@ func (h *Handled) has(ref eventRef) bool {
 	return (known && ref.isCoveredBy(last)) || h.Links[ref.linkID]
 }
 
-// refTracker finds the refs of the events in a stream, and records those that it has passed. A ref depends on the events
-// before it, so the caller must add them in order.
+// refTracker computes the eventRef of each event in a stream, and records which events it has seen. The caller must add
+// the events in order, because a ref depends on the events before it.
 type refTracker struct {
 	Handled
 
 	selection *scope.Selection
-	linksTo   map[string]int // how many links of applications point to the event with an ID
+	linksTo   map[string]int // counts the application links that point to each event ID
 }
 
 func newRefTracker(selection *scope.Selection) *refTracker {
@@ -125,7 +129,9 @@ func (t *refTracker) add(ref eventRef) {
 	default:
 		t.Streams[ref.handledName()] = ref.number
 	}
-	if ref.isHardDelete() { // a scavenge may have removed the stream's events, which an earlier copy has
+
+	if ref.isHardDelete() {
+		// A hard delete covers all events of the stream. A scavenge may have removed some that an earlier copy has.
 		t.Streams[ref.stream] = hardDelete
 	}
 	if ref.linkID != "" {
@@ -134,18 +140,21 @@ func (t *refTracker) add(ref eventRef) {
 	}
 }
 
-// correctBy learns from an event of $all that follows the handled ones. If it is the first one of its stream, a scavenge has
-// removed those before it. An earlier copy can still have them, so they count as handled.
+// correctBy adjusts the set of handled events, using an event of $all that comes after the reader's checkpoint.
+//
+// If that event is the first of its stream in $all, its predecessors were scavenged. They count as handled, because an
+// earlier copy may still have them.
 func (t *refTracker) correctBy(later eventRef) {
 	_, hasEarlier := t.Streams[later.stream]
 	deletes := streammeta.Prefix + later.stream
 	switch {
-	case later.kind == refEvent && t.has(later): // the handled event with this number was the rest of a cut append
+	case later.kind == refEvent && t.has(later):
+		// The number is used twice, so the event that was handled under it came from an interrupted append.
 		t.Streams[later.stream] = later.number - 1
 	case hasEarlier:
 	case later.isHardDelete():
 		t.Streams[later.stream] = hardDelete
-		t.Streams[deletes] = hardDelete - 1 // every soft delete
+		t.Streams[deletes] = hardDelete - 1 // covers every soft delete, but not the hard delete
 	case later.kind == refEvent:
 		t.Streams[later.stream] = later.number - 1
 		if later.number > 0 {
@@ -154,11 +163,12 @@ func (t *refTracker) correctBy(later eventRef) {
 	}
 }
 
-// refOf returns the ref of the next event.
+// refOf returns the ref of e, which must be the next event after those added so far.
 func (t *refTracker) refOf(e *entry) eventRef {
 	if e.All {
 		return t.refOfEvent(e.Event)
 	}
+
 	ref := t.refOfLink(e.Event.Type, e.Event.Data, e.Event.Metadata)
 	switch {
 	case e.appLink == nil:
@@ -207,6 +217,7 @@ func (t *refTracker) refOfLink(eventType string, data, metadata []byte) eventRef
 	if !ok {
 		return eventRef{}
 	}
+
 	m := parseLinkMetadata(metadata)
 	owner, isMetadata := strings.CutPrefix(target, streammeta.Prefix)
 	ref := eventRef{kind: refEvent, stream: target, number: number}
@@ -233,11 +244,11 @@ func (t *refTracker) refOfUnnumberedLink(stream, targetID string) eventRef {
 }
 
 func isFillerID(id, stream string, number int64) bool {
-	const version = len("00000000-0000-") // most IDs have another one, which saves the hash
+	const version = len("00000000-0000-") // offset of the UUID version; checking it first usually saves a hash
 	return len(id) > version && id[version] == '5' && id == streamcopy.FillerID(stream, number).String()
 }
 
-// parseLink returns the event that the data of a link point to.
+// parseLink returns the stream and event number that a link points to. ok is false if the event is not a valid link.
 func parseLink(eventType string, data []byte) (stream string, number int64, ok bool) {
 	if eventType != streamcopy.LinkType {
 		return "", 0, false
@@ -247,7 +258,7 @@ func parseLink(eventType string, data []byte) (stream string, number int64, ok b
 	return stream, number, err == nil && stream != ""
 }
 
-// linkMetadata is what a projection's link says about the event that it was written for. Each key is optional.
+// linkMetadata is the metadata of a projection's link, which describes the original event. Any key may be missing.
 type linkMetadata struct {
 	Stream  string `json:"$o"`
 	ID      string `json:"$causedBy"`
@@ -261,7 +272,7 @@ func parseLinkMetadata(metadata []byte) (m linkMetadata) {
 	return m
 }
 
-// origin is an event of $all, or the event that a projection's link was written for.
+// origin holds an event's ID and position in $all. For a projection's link, it describes the original event.
 type origin struct {
 	id          uuid.UUID
 	position    eventstore.Position
@@ -272,6 +283,7 @@ func originOf(e *eventstore.ResolvedEvent) origin {
 	if e.All {
 		return origin{id: e.Event.ID, position: e.Position, hasPosition: true}
 	}
+
 	m := parseLinkMetadata(e.Event.Metadata)
 	id, _ := uuid.Parse(m.ID)
 	if m.Commit == nil {

@@ -10,12 +10,13 @@ import (
 	"github.com/goeventstore/eventstore/internal/app/streamcopy/scope"
 )
 
-// nameIndex numbers the keys of Handled.Streams for several handledSets, so that each name is in memory only once.
+// nameIndex assigns an index to each stream name. Many handledSets share it, so that each name is stored only once.
 type nameIndex map[string]int
 
-// handledSet is a Handled in 8 bytes for each stream, because a file can have one for each of many groups.
+// handledSet records which events a reader has handled, in only 8 bytes per stream. It is compact because an export
+// file can contain many groups, and each needs its own set.
 type handledSet struct {
-	counts []int64 // for each name of the index, the number in Handled.Streams plus 1
+	counts []int64 // the last handled number plus 1 (0 for none), at each stream's index in the nameIndex
 	links  map[string]bool
 }
 
@@ -31,13 +32,14 @@ func (s *handledSet) add(names nameIndex, h *Handled) {
 		}
 		s.counts[i] = max(s.counts[i], last+1)
 	}
+
 	if s.links == nil {
 		s.links = make(map[string]bool)
 	}
 	maps.Copy(s.links, h.Links)
 }
 
-// last returns the number in Handled.Streams for the name with an index.
+// last returns the last handled number of the stream with the given index, if the set has that stream.
 func (s *handledSet) last(index int) (number int64, known bool) {
 	if index >= len(s.counts) || s.counts[index] == 0 {
 		return 0, false
@@ -45,13 +47,13 @@ func (s *handledSet) last(index int) (number int64, known bool) {
 	return s.counts[index] - 1, true
 }
 
-// search translates the checkpoints of readers whose handled events are known. It reads the target once for all of them.
+// search translates checkpoints for readers whose handled events are known. One pass over the target serves them all.
 type search struct {
 	target     *cursor
-	seen       *refTracker // the events that target has passed
+	seen       *refTracker // the events read from the target so far
 	projection projectionWait
 	names      nameIndex
-	plan       *plan // nil outside of a run
+	plan       *plan // nil unless the search is part of a copy or an import
 	readers    []reader
 }
 
@@ -59,8 +61,8 @@ type search struct {
 type reader struct {
 	handled *handledSet
 	result  Translation
-	stopped bool // an unhandled event follows result.Checkpoint
-	final   bool // such an event may be out of order, so no later one can move the checkpoint
+	stopped bool // the search has found an unhandled event after result.Checkpoint
+	final   bool // an unhandled event may be out of order, so the checkpoint must not advance any more
 }
 
 func newSearch(to streamcopy.Server, selection *scope.Selection, stream string, names nameIndex) *search {
@@ -72,7 +74,7 @@ func newSearch(to streamcopy.Server, selection *scope.Selection, stream string, 
 	}
 }
 
-// newSearchFor returns a search for one reader, which has handled the events of all lists.
+// newSearchFor returns a search for a single reader. An event counts as handled if any of the lists has it.
 func newSearchFor(to streamcopy.Server, selection *scope.Selection, stream string, lists ...*Handled) *search {
 	x := newSearch(to, selection, stream, make(nameIndex))
 	set := new(handledSet)
@@ -83,7 +85,7 @@ func newSearchFor(to streamcopy.Server, selection *scope.Selection, stream strin
 	return x
 }
 
-// readNew reads the events that the target has got since the last call.
+// readNew processes the events that were added to the target since the last call.
 func (x *search) readNew(ctx context.Context) error {
 	_, err := x.target.each(ctx, func(e *entry) bool {
 		x.visit(e)
@@ -92,17 +94,20 @@ func (x *search) readNew(ctx context.Context) error {
 	return err
 }
 
-// visit updates each reader for the next event of the target.
+// visit updates each reader's translated checkpoint with the next event of the target.
 func (x *search) visit(e *entry) {
 	ref := x.seen.refOf(e)
 	x.seen.add(ref)
+
 	matters := ref.matters()
-	var inOrder, provesEarlier bool // see keepsOrderOf
+	// If both servers have the same order, a handled link proves that the reader is past all earlier links.
+	var inOrder, provesEarlier bool
 	if p := x.plan; p != nil {
 		matters = matters && !p.isLeftover(e, ref)
 		inOrder = p.keepsOrderOf(x.target.stream) && p.sourceHas(ref.stream)
 		provesEarlier = inOrder && p.copies(ref)
 	}
+
 	index, indexed := x.names[ref.handledName()]
 	for i := range x.readers {
 		r := &x.readers[i]
@@ -122,7 +127,8 @@ func (x *search) visit(e *entry) {
 	}
 }
 
-// unseen returns the last event, delete and numbered link that a reader has handled of each stream, if the search has not seen it.
+// unseen returns what a reader has handled but the search has not found on the target yet. For each stream, it checks
+// only the last handled event, delete and numbered link.
 func (x *search) unseen(r *reader) (refs []eventRef) {
 	for name, index := range x.names {
 		last, known := r.handled.last(index)
@@ -134,16 +140,18 @@ func (x *search) unseen(r *reader) (refs []eventRef) {
 	return refs
 }
 
-// missingEvents is unseen for the events of the streams that are not hard-deleted.
+// missingEvents returns each stream's last handled event if the target lacks it. It skips hard-deleted streams.
 func (x *search) missingEvents(r *reader) []eventRef {
 	return slices.DeleteFunc(x.unseen(r), func(ref eventRef) bool { return ref.kind != refEvent || ref.number >= hardDelete })
 }
 
-// missesOptional reports whether the target ends at the checkpoint of a reader, without an optional link that it has handled.
+// missesOptional reports whether a reader is at the end of the target's stream, while a link that it has handled may
+// still arrive there. It checks only the links that a projection might never write.
 func (x *search) missesOptional(r reader) bool {
 	if r.stopped {
 		return false
 	}
+
 	for id := range r.handled.links {
 		if !x.seen.Links[id] && x.seen.linksTo[id] == 0 {
 			return true
@@ -157,22 +165,22 @@ func (x *search) waitForOptional(ctx context.Context) error {
 	return x.projection.forOptional(ctx, missing, x.readNew)
 }
 
-// keepsOrderOf reports whether a projection's stream has the same order on both sides, as far as the source has the streams
-// of its links.
+// keepsOrderOf reports whether stream is a projection's stream whose links have the same order on both servers. This
+// holds only for links to streams that the source has.
 //
-// The source's projection can have skipped links, or lost them to a truncation, while the target has them. With the same order,
-// a handled link of a copied event proves that the reader is past all links before it.
+// The order matters because the target can have links that the source's projection skipped, or lost to a truncation.
+// With the same order, a handled link to a copied event proves that the reader is past all earlier links.
 func (p *plan) keepsOrderOf(stream string) bool {
 	return !p.Unordered && !p.AcceptOrder && !p.InUse && stream != eventstore.AllStreams
 }
 
-// sourceHas reports whether the source has a stream, and it is selected.
+// sourceHas reports whether a stream exists in the source and is selected for the copy.
 func (p *plan) sourceHas(stream string) bool {
 	s := p.ByName[stream]
 	return s != nil && s.Known
 }
 
-// copies reports whether the ref names an event that the target has, or gets in this round.
+// copies reports whether the event is part of the copy: the target has it already, or receives it in this round.
 func (p *plan) copies(ref eventRef) bool {
 	if ref.kind != refEvent || !p.sourceHas(ref.stream) {
 		return false
@@ -181,8 +189,8 @@ func (p *plan) copies(ref eventRef) bool {
 	return s.Err == nil && s.First <= ref.number && ref.number <= s.From.Last
 }
 
-// isLeftover reports whether an event in $all of the target is from an earlier run, and a new copy would not have it. A scavenge
-// may have removed it from the source, so that no checkpoint shows it as handled. A reader does not stop for it.
+// isLeftover reports whether an event in the target's $all was copied by an earlier run, but a fresh copy would omit
+// it. A translated checkpoint may skip it: if the source has scavenged the event, it can never appear as handled.
 func (p *plan) isLeftover(e *entry, ref eventRef) bool {
 	s := p.ByName[ref.stream]
 	switch {

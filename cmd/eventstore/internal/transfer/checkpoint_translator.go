@@ -10,31 +10,32 @@ import (
 	"github.com/goeventstore/eventstore/internal/app/streamcopy"
 )
 
-// translator translates the checkpoints of all groups of a server on $all, or on the stream of one projection.
+// translator converts group checkpoints in one stream of a source server to checkpoints on the target. The stream is
+// $all or a projection's stream.
 //
-// It acts as a reader that handles up to pairEvery events of the source at a time. After each step, it moves past these events
-// on the target too, and records both checkpoints as a pair. To translate a checkpoint between two pairs, it reads only the
-// events between them again. Each round adds the pairs for its own events, so the downtime does not depend on the size of the log.
+// It simulates a reader that handles the source in batches. After each batch, it moves past the same events on the
+// target and records both checkpoints as a pair. Translating a checkpoint then rereads only the events between two
+// pairs. Each round adds the pairs for its own events, so the downtime does not depend on the size of the log.
 type translator struct {
 	plan       *plan
 	from       *serverSource
 	projection projectionWait
 
 	source, target *cursor
-	handled, seen  *refTracker // the events that source and target have passed
+	handled, seen  *refTracker // the events read so far from the source and from the target, respectively
 	pairs          []checkpointPair
 
-	// What the last step has handled, and the target has not shown yet. The last pair can move until it has.
-	required map[string]int64 // the last such event of each stream
+	// The events of the last batch that have not appeared on the target yet. The last pair can move until they do.
+	required map[string]int64 // the number of the last missing event of each stream
 	optional []eventRef
 
-	starts map[eventstore.Checkpoint]groupStart // the results of the last call of translate
+	starts map[eventstore.Checkpoint]groupStart // the latest results of translate, by source checkpoint
 }
 
 // groupStart says where a group resumes on the target.
 type groupStart struct {
 	checkpoint eventstore.Checkpoint
-	redelivers bool // handled events follow the checkpoint
+	redelivers bool // the group will receive some events again that it has already handled
 }
 
 // checkpointPair is a checkpoint of the source with its translation.
@@ -43,7 +44,7 @@ type checkpointPair struct {
 	target groupStart
 }
 
-// pairEvery is how many events of the source are between two pairs at most.
+// pairEvery is the maximum number of source events that a translator reads before it records a checkpoint pair.
 const pairEvery = 512
 
 func newTranslator(p *plan, to streamcopy.Server, from *serverSource, stream string) *translator {
@@ -55,7 +56,7 @@ func newTranslator(p *plan, to streamcopy.Server, from *serverSource, stream str
 		target:     newCursor(to, stream, eventstore.Start),
 		handled:    newRefTracker(&p.Select),
 		seen:       newRefTracker(&p.Select),
-		pairs:      make([]checkpointPair, 1), // the starts of both streams
+		pairs:      make([]checkpointPair, 1), // the first pair is the start of both streams
 		required:   make(map[string]int64),
 	}
 }
@@ -65,12 +66,15 @@ func compareCheckpoints(a, b eventstore.Checkpoint) int {
 	return order
 }
 
-// addPairs adds pairs up to the last of some checkpoints, or with wholeRound up to the end of the round. It returns errBehind if
-// the target's projection has not got so far. The next call continues.
+// addPairs reads both servers and records checkpoint pairs, until it has passed all the given checkpoints. With
+// wholeRound, it continues to the end of the round.
+//
+// It returns errBehind if the target's projection has not caught up. The next call resumes where this call stopped.
 func (x *translator) addPairs(ctx context.Context, checkpoints []eventstore.Checkpoint, wholeRound bool) error {
 	ahead := slices.SortedFunc(slices.Values(checkpoints), compareCheckpoints)
 	x.source.forgetEnd()
 	x.target.forgetEnd()
+
 	for {
 		if err := x.advanceTarget(ctx); err != nil {
 			return err
@@ -80,12 +84,14 @@ func (x *translator) addPairs(ctx context.Context, checkpoints []eventstore.Chec
 		if err != nil {
 			return err
 		}
+
 		for len(ahead) > 0 && !ordering.Before(x.source.at, ahead[0]) {
 			ahead = ahead[1:]
 		}
 		if len(ahead) == 0 && !wholeRound {
 			return nil
 		}
+
 		count, err := x.advanceSource(ctx, ahead)
 		if err != nil || count == 0 {
 			return err
@@ -93,8 +99,8 @@ func (x *translator) addPairs(ctx context.Context, checkpoints []eventstore.Chec
 	}
 }
 
-// advanceSource handles the next events of the source, adds a pair after them, and returns how many they are. It stops at the
-// first of some sorted checkpoints, whose translation then needs no further reads.
+// advanceSource reads the next batch of source events, records a pair after it, and returns its size. The batch stops
+// at the next checkpoint in the sorted list ahead, so that translating that checkpoint needs no further reads.
 func (x *translator) advanceSource(ctx context.Context, ahead []eventstore.Checkpoint) (count int, err error) {
 	_, err = x.source.each(ctx, func(e *entry) bool {
 		for count == 0 && len(ahead) > 0 && e.isAfter(ahead[0]) {
@@ -104,10 +110,12 @@ func (x *translator) advanceSource(ctx context.Context, ahead []eventstore.Check
 		if atCheckpoint || count == pairEvery || x.plan.isAfterRound(e) {
 			return false
 		}
+
 		count++
 		x.handle(e)
 		return true
 	})
+
 	if count > 0 {
 		x.pairs = append(x.pairs, checkpointPair{source: x.source.at, target: groupStart{checkpoint: x.target.at}})
 		x.plan.Progress.Step().Events.Add(int64(count))
@@ -115,21 +123,23 @@ func (x *translator) advanceSource(ctx context.Context, ahead []eventstore.Check
 	return count, err
 }
 
-// isAfterRound reports whether an event of the source, or the event of a link, is left for a later round.
+// isAfterRound reports whether a source event belongs to a later round. For a link, the original event decides.
 func (p *plan) isAfterRound(e *entry) bool {
 	return originOf(&e.ResolvedEvent).position.Compare(p.UpTo) > 0
 }
 
-// handle records the next event of the source, and what the target must show for it.
+// handle marks a source event as handled, and records whether it still has to appear on the target.
 func (x *translator) handle(e *entry) {
 	ref := x.handled.refOf(e)
 	if x.from.isCut(x.plan, e, ref) {
 		return
 	}
+
 	x.handled.add(ref)
 	switch {
 	case x.plan.copies(ref) && !x.seen.has(ref):
-		if x.plan.keepsOrderOf(x.source.stream) { // the last one is enough, and the target may have truncated the others
+		if x.plan.keepsOrderOf(x.source.stream) {
+			// With the same order, waiting for the last event is enough. The target may have truncated earlier links.
 			clear(x.required)
 		}
 		x.required[ref.stream] = ref.number
@@ -138,13 +148,14 @@ func (x *translator) handle(e *entry) {
 	}
 }
 
-// missesOptional reports whether the target ends at the last pair, without an optional link that is handled.
+// missesOptional reports whether the target has been read to its end, while a handled link may still arrive there. It
+// checks only the links that a projection might never write.
 func (x *translator) missesOptional() bool {
 	unseen := func(ref eventRef) bool { return !x.seen.has(ref) }
 	return len(x.target.buffered) == 0 && slices.ContainsFunc(x.optional, unseen)
 }
 
-// advanceTarget moves the last pair to the first unhandled event of the target.
+// advanceTarget moves the target checkpoint of the last pair forward, up to the first unhandled event.
 func (x *translator) advanceTarget(ctx context.Context) error {
 	start := &x.pairs[len(x.pairs)-1].target
 	skipTo := eventstore.Start
@@ -159,7 +170,9 @@ func (x *translator) advanceTarget(ctx context.Context) error {
 		case !x.plan.keepsOrderOf(x.target.stream):
 			return nil
 		}
-		// The next link is unhandled, although a handled one is still missing. So one of the projections has skipped a link.
+
+		// The target's next link is unhandled, yet a handled link is still missing. Both servers have the same order,
+		// so one of the two projections must have skipped a link.
 		cause, at, err := x.findSkipped(ctx)
 		if err != nil {
 			return err
@@ -179,13 +192,14 @@ func (x *translator) advanceTarget(ctx context.Context) error {
 	}
 }
 
-// passHandled reads the target up to the first unhandled event after skipTo. It reports whether it has reached the end instead.
+// passHandled consumes the target's events until it finds an unhandled event after skipTo, or the stream ends.
 func (x *translator) passHandled(ctx context.Context, skipTo eventstore.Checkpoint) (atEnd bool, err error) {
 	return x.target.each(ctx, func(e *entry) bool {
 		ref := x.seen.refOf(e)
 		if ref.matters() && !x.handled.has(ref) && e.isAfter(skipTo) && !x.plan.isLeftover(e, ref) {
 			return false
 		}
+
 		x.seen.add(ref)
 		hasEventNumber := ref.kind == refEvent || ref.kind == refFiller
 		if hasEventNumber && ref.number >= x.required[ref.stream] {
@@ -195,7 +209,7 @@ func (x *translator) passHandled(ctx context.Context, skipTo eventstore.Checkpoi
 	})
 }
 
-// checkRequired returns errBehind if an event that the target has not shown is still part of the copy.
+// checkRequired returns errBehind if a handled event is missing on the target, unless the copy no longer includes it.
 func (x *translator) checkRequired() error {
 	for stream, number := range x.required {
 		ref := eventRef{kind: refEvent, stream: stream, number: number}
@@ -206,19 +220,21 @@ func (x *translator) checkRequired() error {
 	return nil
 }
 
-// skipCause is the result of findSkipped.
+// skipCause explains why the target's next link is unhandled although a handled link is still missing.
 type skipCause int
 
 const (
-	orderUnknown    skipCause = iota // the target has a link to a stream that the source does not have
-	skippedBySource                  // the target has the link of a handled event further on
-	skippedByTarget                  // the target continues with a link that the source has further on
-	targetEnds                       // before any of these
+	orderUnknown    skipCause = iota // the target links to a stream that the source does not have
+	skippedBySource                  // a handled link comes later on the target, so the source skipped a link
+	skippedByTarget                  // the target continues with a link that comes later in the source
+	targetEnds                       // the target's stream ends before the cause becomes clear
 )
 
-// findSkipped reads ahead on both sides without moving their cursors. With skippedBySource, at is after the handled link.
+// findSkipped finds out which server's projection skipped a link. It reads ahead on both without moving their cursors.
+// If the source skipped the link, at is the checkpoint after the next handled link on the target.
 func (x *translator) findSkipped(ctx context.Context) (cause skipCause, at eventstore.Checkpoint, err error) {
 	source, target := *x.source, *x.target
+
 	laterInSource := make(map[eventRef]bool)
 	_, err = source.each(ctx, func(e *entry) bool {
 		laterInSource[x.handled.refOf(e)] = true
@@ -227,6 +243,7 @@ func (x *translator) findSkipped(ctx context.Context) (cause skipCause, at event
 	if err != nil {
 		return cause, at, err
 	}
+
 	cause = targetEnds
 	_, err = target.each(ctx, func(e *entry) bool {
 		ref := x.seen.refOf(e)
@@ -245,12 +262,12 @@ func (x *translator) findSkipped(ctx context.Context) (cause skipCause, at event
 	return cause, at, err
 }
 
-// pairBefore returns the index of the last pair that is not after a checkpoint of the source.
+// pairBefore returns the index of the last pair at or before the given source checkpoint.
 func (x *translator) pairBefore(at eventstore.Checkpoint) int {
 	return sort.Search(len(x.pairs), func(i int) bool { return ordering.Before(at, x.pairs[i].source) }) - 1
 }
 
-// translate sets starts for some checkpoints that addPairs has reached.
+// translate converts source checkpoints and stores the results in x.starts. addPairs must have reached them first.
 func (x *translator) translate(ctx context.Context, checkpoints []eventstore.Checkpoint) error {
 	starts := make(map[eventstore.Checkpoint]groupStart, len(checkpoints))
 	var between []eventstore.Checkpoint
@@ -259,7 +276,7 @@ func (x *translator) translate(ctx context.Context, checkpoints []eventstore.Che
 		pair := x.pairs[i]
 		earlier, isTranslated := x.starts[at]
 		switch {
-		case len(x.pairs) == 1 && at.Exclusive(): // the source hides all links that were handled
+		case len(x.pairs) == 1 && at.Exclusive(): // the source's metadata hides all handled links
 			starts[at] = groupStart{checkpoint: pair.target.checkpoint, redelivers: true}
 		case i == len(x.pairs)-1 || pair.source == at:
 			starts[at] = pair.target
@@ -269,6 +286,7 @@ func (x *translator) translate(ctx context.Context, checkpoints []eventstore.Che
 			between = append(between, at)
 		}
 	}
+
 	found := make([]groupStart, len(between))
 	err := streamcopy.EachIndex(ctx, len(between), func(ctx context.Context, i int) (err error) {
 		found[i], err = x.translateBetween(ctx, between[i])
@@ -277,6 +295,7 @@ func (x *translator) translate(ctx context.Context, checkpoints []eventstore.Che
 	if err != nil {
 		return err
 	}
+
 	for i, at := range between {
 		starts[at] = found[i]
 	}
@@ -284,14 +303,16 @@ func (x *translator) translate(ctx context.Context, checkpoints []eventstore.Che
 	return nil
 }
 
-// translateBetween translates a checkpoint between two pairs. The target has the first unhandled event between them too.
+// translateBetween translates a source checkpoint that lies between two pairs. It rereads only that range on both
+// servers, because the target's first unhandled event lies between the same two pairs.
 func (x *translator) translateBetween(ctx context.Context, at eventstore.Checkpoint) (groupStart, error) {
 	i := x.pairBefore(at)
 	lower, upper := x.pairs[i], x.pairs[i+1]
-	// Without the events before them, two deletes of a stream have the same ref. If only one of them is handled, the reader
-	// gets both.
+
+	// This tracker has not seen the earlier events, so two deletes of one stream get the same ref. If the reader has
+	// handled only one of the two deletes, it receives both.
 	refs := newRefTracker(&x.plan.Select)
-	handled := make(map[eventRef]bool) // for each event between the pairs
+	handled := make(map[eventRef]bool) // whether each event between the two pairs has been handled
 	_, err := newCursor(x.source.server, x.source.stream, lower.source).each(ctx, func(e *entry) bool {
 		if e.isAfter(upper.source) {
 			return false
@@ -305,6 +326,7 @@ func (x *translator) translateBetween(ctx context.Context, at eventstore.Checkpo
 	if err != nil {
 		return groupStart{}, err
 	}
+
 	start := upper.target
 	found := false
 	target := newCursor(x.target.server, x.target.stream, lower.target.checkpoint)

@@ -16,13 +16,13 @@ import (
 // The target's projections lag behind the copy, so a translation may have to wait for the links of handled events:
 //
 //   - The link of a copied event is required. The translation fails without it.
-//   - The link for a delete or for the link of an application is optional, because a projection may never write it. If it
-//     arrives after the translation, the reader gets it again.
+//   - The link for a delete or for an application's own link is optional, because a projection may never write it. If
+//     it arrives after the translation, the reader receives it a second time.
 
 const (
-	// How long the projections may make no progress while a required or an optional link is missing.
+	// How long to wait for a required or an optional link, respectively, while the projections make no progress.
 	projectionPatience, optionalPatience = 10 * time.Second, 200 * time.Millisecond
-	// The backoff between two looks at the target.
+	// The limits of the delay between two polls of the target.
 	mostBackoff  = 200 * time.Millisecond
 	leastBackoff = mostBackoff / 16
 )
@@ -34,30 +34,33 @@ func behind(stream string, ref eventRef) error {
 		errBehind, stream, ref.number, ref.stream)
 }
 
-// projectionWait waits for links in a stream of the target. For $all, which has no lag, it never waits.
+// projectionWait waits for the target's projections to write links to a stream. $all never lags, so it needs no wait.
 type projectionWait struct {
 	target streamcopy.Server
 	stream string
-	inUse  bool // applications write to the target
+	inUse  bool // applications are already writing to the target
 }
 
-// retry repeats f while it returns errBehind, until the projections have made no progress for the time limit.
-//
-// Progress is a link at the end of $all for an event from before the wait. If the target is in use, $all seldom ends with a
-// link, so progress is any new link in the stream itself.
+// retry calls f again as long as it returns errBehind. It stops once the target's projections have made no progress for
+// the duration limit.
 func (w projectionWait) retry(ctx context.Context, limit time.Duration, f func() error) error {
+	// The projections are making progress if $all ends with a new link to an event from before the wait. On a target
+	// that is in use, $all rarely ends with a link, so any new link in the awaited stream counts instead.
 	watched := eventstore.AllStreams
 	if w.inUse {
 		watched = w.stream
 	}
-	var firstEnd, latestEnd eventstore.Checkpoint // of watched
+
+	var firstEnd, latestEnd eventstore.Checkpoint // the first and latest observed ends of the watched stream
 	progressAt := time.Now()
 	for backoff := leastBackoff; ; backoff = min(2*backoff, mostBackoff) {
 		err := f()
 		if !errors.Is(err, errBehind) || w.stream == eventstore.AllStreams || time.Since(progressAt) > limit {
 			return err
 		}
-		last, _ := w.target.Last(ctx, watched) // without permission, the limit applies to the whole wait
+
+		// If the user may not read the watched stream, no progress is seen, and the limit applies to the whole wait.
+		last, _ := w.target.Last(ctx, watched)
 		if last.Event != nil && last.Checkpoint() != latestEnd {
 			latestEnd = last.Checkpoint()
 			if firstEnd.IsStart() {
@@ -67,23 +70,26 @@ func (w projectionWait) retry(ctx context.Context, limit time.Duration, f func()
 				progressAt = time.Now()
 			}
 		}
+
 		if err := pause.For(ctx, backoff); err != nil {
 			return err
 		}
 	}
 }
 
-// linksToEventBefore reports whether a projection has written e for an event before a checkpoint of $all.
+// linksToEventBefore reports whether e is a projection's link to an event that precedes the checkpoint at in $all.
 func linksToEventBefore(e *eventstore.Event, at eventstore.Checkpoint) bool {
 	position := originOf(&eventstore.ResolvedEvent{Event: e}).position
 	return scope.KindOf(e.Stream).Treatment == scope.Projected && ordering.Before(eventstore.AtPosition(position), at)
 }
 
-// forOptional calls read while optional links are missing, until the projections have been idle for a moment.
+// forOptional briefly waits for links that a projection might never write. It calls read until missing returns false or
+// the projections have been idle for a moment. Links that are still missing are not an error.
 func (w projectionWait) forOptional(ctx context.Context, missing func() bool, read func(context.Context) error) error {
 	if w.stream == eventstore.AllStreams || !missing() {
 		return nil
 	}
+
 	err := w.retry(ctx, optionalPatience, func() error {
 		err := read(ctx)
 		if err == nil && missing() {

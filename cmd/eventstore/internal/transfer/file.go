@@ -44,7 +44,8 @@ type End struct {
 	Events  int64 `json:"events"`
 	Groups  int   `json:"groups"`
 	Others  int   `json:"others,omitempty"`
-	// ChecksLinks is set if the file has protected streams and the source also enforced their ACLs on reads through links.
+	// ChecksLinks is set if the file has protected streams and the source also enforced their ACLs on reads through
+	// links.
 	ChecksLinks bool `json:"checksLinks,omitempty"`
 	More        int  `json:"more,omitempty"`
 }
@@ -53,7 +54,8 @@ type End struct {
 // from f, and updates Done and Total of step, which may be nil. It fails if the last record is not an [End].
 type Records func(ctx context.Context, step *streamcopy.Step, f func(*Record) error) error
 
-// maxLast limits the event numbers in a file, because each number before the first event costs a filler.
+// maxLast is the highest event number that a file may have. The limit exists because an import must write a filler
+// event for each number before a stream's first event.
 const maxLast = 1 << 32
 
 func (r *State) state() (streamcopy.State, error) {
@@ -61,6 +63,7 @@ func (r *State) state() (streamcopy.State, error) {
 	s.Last, s.LastID = r.Last, r.LastID
 	s.Metadata, s.Ignored = streamcopy.Harmless(append([]byte(r.Metadata), r.MetadataBase64...), true)
 	s.Soft, s.Hard = r.Deleted == "soft", r.Deleted == "hard"
+
 	m := streamcopy.RulesOf(s.Metadata)
 	switch {
 	case r.Stream == "":
@@ -74,18 +77,20 @@ func (r *State) state() (streamcopy.State, error) {
 	return s, nil
 }
 
-// checked returns records that fail if the file is not complete, or if its records do not belong together.
+// checked calls f for each record of the file. It returns an error if the file is incomplete or inconsistent.
 func (records Records) checked(ctx context.Context, step *streamcopy.Step, f func(*Record) error) error {
 	type progress struct {
 		next, last int64
-		deleted    bool // its delete may follow
+		deleted    bool // the stream is marked as deleted, and its delete record has not been read yet
 	}
 	streams := make(map[string]*progress)
 	var counted End
 	ended, inGroup := false, false
+
 	return records(ctx, step, func(r *Record) error {
 		continues := inGroup
 		inGroup = r.Group != nil || r.More != nil
+
 		switch {
 		case ended:
 			return errors.New("unexpected record after the end of the export; import each file separately")
@@ -142,6 +147,7 @@ func (records Records) checked(ctx context.Context, step *streamcopy.Step, f fun
 				}
 			}
 		}
+
 		return f(r)
 	})
 }
@@ -159,8 +165,9 @@ type fileSource struct {
 
 func (f fileSource) FindChanges(ctx context.Context, p *streamcopy.Plan) error {
 	now := time.Now()
-	expiry := make(map[*streamcopy.Stream]time.Time) // events before it have expired since the export
+	expiry := make(map[*streamcopy.Stream]time.Time) // events older than this time have expired since the export
 	var groups fileGroups
+
 	err := f.records.checked(ctx, p.Progress.Begin("checking the file"), func(r *Record) error {
 		switch {
 		case groups.add(f.plan, r):
@@ -192,6 +199,7 @@ func (f fileSource) FindChanges(ctx context.Context, p *streamcopy.Plan) error {
 		}
 		return nil
 	})
+
 	groups.finish(f.plan)
 	return err
 }
@@ -208,7 +216,9 @@ func (f fileSource) Events(ctx context.Context, p *streamcopy.Plan, yield func(*
 		}
 		return failed
 	})
-	if failed != nil { // it is not about a line of the file
+
+	// Return the sink's original error, without the location in the file, because the file is not at fault.
+	if failed != nil {
 		return failed
 	}
 	return err
@@ -236,6 +246,7 @@ func (t *fileSink) addStates(p *streamcopy.Plan) error {
 	for _, s := range p.Round {
 		t.counted.Streams++
 		r := &State{Stream: s.Name, First: s.First, Last: s.From.Last, LastID: s.From.LastID}
+
 		metadata := p.MetadataFor(s, &s.To)
 		switch {
 		case s.From.Hard:
@@ -247,6 +258,7 @@ func (t *fileSink) addStates(p *streamcopy.Plan) error {
 		if utf8.Valid(metadata) {
 			r.Metadata, r.MetadataBase64 = string(metadata), nil
 		}
+
 		if err := t.add(&Record{State: r}); err != nil {
 			return err
 		}
@@ -269,6 +281,7 @@ func (t *fileSink) Store(ctx context.Context, p *streamcopy.Plan, events func() 
 	if err := t.addStates(p); err != nil {
 		return err
 	}
+
 	if err := events(); err != nil {
 		return err
 	}
@@ -278,6 +291,7 @@ func (t *fileSink) Store(ctx context.Context, p *streamcopy.Plan, events func() 
 			return streamcopy.ErrIncomplete
 		}
 	}
+
 	if err := t.addGroups(ctx, t.plan); err != nil {
 		return err
 	}
@@ -287,6 +301,7 @@ func (t *fileSink) Store(ctx context.Context, p *streamcopy.Plan, events func() 
 			return err
 		}
 	}
+
 	_, protected := p.OpenedByDefaults(p.Round)
 	t.counted.ChecksLinks = p.ChecksLinks && protected != ""
 	return t.add(&Record{End: &t.counted})

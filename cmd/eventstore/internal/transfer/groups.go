@@ -15,39 +15,40 @@ type Group struct {
 	groupconfig.Settings
 
 	Next    int64               `json:"next,omitempty"`    // for a stream that is copied: the number of the next event
-	Handled *Handled            `json:"handled,omitempty"` // for $all and the stream of a projection. nil for their start
+	Handled *Handled            `json:"handled,omitempty"` // for $all or a projection's stream; nil at the start
 	Where   *groupconfig.Filter `json:"where,omitempty"`   // for $all
 	// Parked maps the numbers of parked messages that point into a projection's stream to the links that they point to.
 	Parked map[int64]*ParkedLink `json:"parked,omitempty"`
 }
 
-// group is what a run knows about a group of the source.
+// group holds the state of one source group during a run.
 type group struct {
-	Group // without Handled and Parked
+	Group // its Handled and Parked fields stay nil; the fields below have that data
 
-	// For $all and the stream of a projection, a server has the checkpoint at, and a file has handled. Both are zero for the start.
+	// The group's progress in $all or a projection's stream. A source server provides the checkpoint at, and an export
+	// file provides handled. Both are zero if the group is still at the start.
 	at      eventstore.Checkpoint
 	handled *handledSet
 
-	parked *parked // may be nil
-	err    error   // why it is not copied
+	parked *parked // the group's parked messages, or nil
+	err    error   // why the group cannot be copied
 
-	mayHaveReplayed bool // the source cannot be asked whether replayed messages wait
+	mayHaveReplayed bool // replayed messages may be unfinished, and the source cannot confirm it
 }
 
 // hasProgress reports whether a group on $all or on a projection's stream is past the start.
 func (g *group) hasProgress() bool { return !g.at.IsStart() || g.handled != nil }
 
-// groupKey returns the name under which servers know a group.
+// groupKey returns the name by which servers identify a group.
 func groupKey(stream, name string) string { return stream + "::" + name }
 
 func (g *Group) key() string { return groupKey(g.Stream, g.Name) }
 
-// groupStream returns the name of a stream of the group with a key.
+// groupStream returns the name of one of a group's own streams, such as its checkpoint stream.
 func groupStream(key, suffix string) string { return groupconfig.Prefix + key + suffix }
 
-// mayBeOfGroup reports whether the name of a stream can be that of a stream of a selected group. Streams and groups can both
-// have :: in their names, so only the list of groups tells for sure.
+// mayBeOfGroup reports whether a stream could belong to a selected group, going by its name. The name is ambiguous,
+// because both stream names and group names can contain the separator "::".
 func (p *plan) mayBeOfGroup(name string) bool {
 	key, ok := strings.CutPrefix(name, groupconfig.Prefix)
 	for i := 0; ok && i < len(key); i++ {
@@ -58,7 +59,7 @@ func (p *plan) mayBeOfGroup(name string) bool {
 	return false
 }
 
-// wantsParked reports whether a run keeps the messages in a stream.
+// wantsParked reports whether the named stream holds parked messages that this run should copy.
 func (p *plan) wantsParked(name string) bool {
 	return p.copiesGroups && strings.HasSuffix(name, groupconfig.ParkedSuffix) && !scope.Matches(p.Select.Exclude, name) && p.mayBeOfGroup(name)
 }
@@ -83,6 +84,7 @@ const (
 func (p *plan) addGroup(g *group) {
 	p.SawName(g.Stream)
 	p.SawName(groupStream(g.key(), groupconfig.ParkedSuffix))
+
 	switch {
 	case !p.Select.HasGroupsOf(g.Stream):
 	case !p.copiesGroups:
@@ -99,7 +101,8 @@ func (p *plan) addGroup(g *group) {
 	}
 }
 
-// noteOrphan names a stream with content whose name is like that of a stream of a group, but which no group has.
+// noteOrphan tells the user that a non-empty stream is not copied: it is named like a group's stream, but no group owns
+// it. Excluded streams, and the records that copies and workers write, are not reported.
 func (p *plan) noteOrphan(name string) {
 	isRecord := strings.HasSuffix(name, groupconfig.CopiedSuffix) || strings.HasSuffix(name, groupconfig.WhereSuffix)
 	if !isRecord && !scope.Matches(p.Select.Exclude, name) &&
@@ -115,10 +118,13 @@ func (g *group) fail(err error) {
 	}
 }
 
+// summarizeGroups adds the number of copied groups, and their errors and notes, to the report.
 func (p *plan) summarizeGroups(r *streamcopy.Report) {
 	for _, g := range p.groups {
 		switch {
-		case g.err != nil && p.InUse: // the streams can move with fewer permissions, and before the projections of the target run
+		case g.err != nil && p.InUse:
+			// This is only a note, so that streams can move with fewer permissions, or before the target runs
+			// projections.
 			r.Notes = append(r.Notes, fmt.Sprintf("%s: %v (%q)", noteGroupLeft, g.err, g.key()))
 		case g.err != nil:
 			r.Errors = append(r.Errors, fmt.Errorf("copy group %q of %q: %w", g.Name, g.Stream, g.err))
@@ -135,7 +141,7 @@ func (p *plan) summarizeGroups(r *streamcopy.Report) {
 	}
 }
 
-// groupsByStream returns the groups that can be copied and whose streams have other numbers in a copy, in lists for each stream.
+// groupsByStream returns the groups whose checkpoints need translation, as one list per stream. It omits failed groups.
 func (p *plan) groupsByStream() (lists [][]*group) {
 	list := make(map[string]int)
 	for _, g := range p.groups {

@@ -23,7 +23,8 @@ import (
 
 const pinnedByCorrelation = string(persistent.StrategyPinnedByCorrelation)
 
-// tolerate makes a group fail for an error that concerns only this group, and returns each other error.
+// tolerate keeps an error that affects only this group from stopping the run: it marks the group as failed and returns
+// nil. Any other error is returned unchanged.
 func (g *group) tolerate(err error) error {
 	var refused *eventstore.ServerError
 	if errors.Is(err, eventstore.ErrAccessDenied) || errors.Is(err, eventstore.ErrStreamDeleted) || errors.As(err, &refused) {
@@ -33,16 +34,18 @@ func (g *group) tolerate(err error) error {
 	return err
 }
 
-// checkGroups finds the groups that the sink cannot take. It stores nothing.
+// checkGroups marks the groups that cannot be copied to the target as failed. It writes nothing.
 func (t *serverSink) checkGroups(ctx context.Context, p *plan) error {
 	if !p.copiesGroups {
 		return nil
 	}
+
 	if t.copies == nil || slices.ContainsFunc(p.groups, func(g *group) bool { return g.err == nil && !t.copyOf(g.Stream, g.Name).inspected }) {
 		if err := t.inspectGroups(ctx, p, false); err != nil {
 			return err
 		}
 	}
+
 	for _, g := range p.groups {
 		if g.err == nil {
 			g.fail(t.checkGroup(ctx, p, g))
@@ -51,7 +54,7 @@ func (t *serverSink) checkGroups(ctx context.Context, p *plan) error {
 	return ctx.Err()
 }
 
-// copyOf returns what the server has under the name of a group.
+// copyOf returns the target's state for the named group. It adds an empty entry on first use.
 func (t *serverSink) copyOf(stream, name string) *groupCopy {
 	key := groupKey(stream, name)
 	if t.copies[key] == nil {
@@ -60,8 +63,8 @@ func (t *serverSink) copyOf(stream, name string) *groupCopy {
 	return t.copies[key]
 }
 
-// inspectGroups reads the selected groups of the server, and what it has under the names of those of the source. Without again,
-// it reads each only once.
+// inspectGroups reads the target's state for each selected group that exists on either side. A group that was inspected
+// before is skipped, unless again is set.
 func (t *serverSink) inspectGroups(ctx context.Context, p *plan, again bool) error {
 	if t.copies == nil {
 		t.copies = make(map[string]*groupCopy)
@@ -75,6 +78,7 @@ func (t *serverSink) inspectGroups(ctx context.Context, p *plan, again bool) err
 			}
 		}
 	}
+
 	limited, cancel := context.WithTimeout(ctx, streamcopy.CallTimeout)
 	defer cancel()
 	stored, err := groupconfig.Read(limited, t.Client, t.CallOptions())
@@ -86,6 +90,7 @@ func (t *serverSink) inspectGroups(ctx context.Context, p *plan, again bool) err
 	} else if err != nil {
 		return err
 	}
+
 	for _, c := range t.copies {
 		c.inspected = c.inspected && !again
 		if !c.inspected {
@@ -97,6 +102,7 @@ func (t *serverSink) inspectGroups(ctx context.Context, p *plan, again bool) err
 			t.copyOf(g.Stream, g.Name).group = &stored[i]
 		}
 	}
+
 	sources := make(map[*groupCopy]*group)
 	for _, g := range p.groups {
 		sources[t.copyOf(g.Stream, g.Name)] = g
@@ -105,10 +111,12 @@ func (t *serverSink) inspectGroups(ctx context.Context, p *plan, again bool) err
 	err = streamcopy.EachIndex(ctx, len(open), func(ctx context.Context, i int) error {
 		g := sources[open[i]]
 		if g == nil {
-			g = new(group) // a group that cannot be read stays
+			// Only the target has this group. If it cannot be read, it is left in place.
+			g = new(group)
 		}
 		return g.tolerate(t.inspectGroup(ctx, open[i]))
 	})
+
 	for _, c := range t.leftovers(p) {
 		if key := groupKey(c.stream, c.name); c.group != nil && t.removes(p, c) {
 			p.NoteEach(noteGroupRemoved, key)
@@ -119,24 +127,27 @@ func (t *serverSink) inspectGroups(ctx context.Context, p *plan, again bool) err
 	return err
 }
 
-// leftovers returns what the server has of selected groups that the source does not have.
+// leftovers returns the target's state for the selected groups that do not exist in the source.
 func (t *serverSink) leftovers(p *plan) (list []*groupCopy) {
 	others := maps.Clone(t.copies)
 	for _, g := range p.groups {
 		delete(others, g.key())
 	}
+
 	for _, key := range slices.Sorted(maps.Keys(others)) {
 		list = append(list, others[key])
 	}
 	return list
 }
 
-// removes reports whether a run deletes what it has copied of a group that the source has deleted since.
+// removes reports whether to delete a group from the target because it no longer exists in the source. Only an unused
+// group that an earlier run copied from the same source is deleted.
 func (t *serverSink) removes(p *plan, c *groupCopy) bool {
 	return !p.InUse && c.inspected && c.recorded && t.source != uuid.Nil && c.record.Source == t.source && !c.used(nil) &&
 		(c.group == nil || c.ours() && !c.group.Busy && (c.stream != eventstore.AllStreams || t.Client.Transport().Protocol().GroupsOnAll))
 }
 
+// checkGroup returns the reason why a group cannot be copied to the target, or nil.
 func (t *serverSink) checkGroup(ctx context.Context, p *plan, g *group) error {
 	if s := p.ByName[g.Stream]; s != nil && s.Err != nil {
 		return errors.New("its stream is not copied")
@@ -144,6 +155,7 @@ func (t *serverSink) checkGroup(ctx context.Context, p *plan, g *group) error {
 	if g.Stream == eventstore.AllStreams && !t.Client.Transport().Protocol().GroupsOnAll {
 		return errors.New("creating a group on $all requires gRPC; connect to the target with kurrentdb://, or exclude $all")
 	}
+
 	c := t.copyOf(g.Stream, g.Name)
 	what, err := t.decide(p, c, g)
 	switch {
@@ -155,6 +167,7 @@ func (t *serverSink) checkGroup(ctx context.Context, p *plan, g *group) error {
 	case c.group != nil && !c.ours():
 		p.NoteEach(noteGroupTaken, g.key())
 	}
+
 	for _, check := range []func(context.Context, *plan, *group) error{t.checkManaging, t.checkSettings, t.checkFilter, t.checkProjection} {
 		if err := check(ctx, p, g); err != nil {
 			return err
@@ -163,7 +176,7 @@ func (t *serverSink) checkGroup(ctx context.Context, p *plan, g *group) error {
 	return nil
 }
 
-// once remembers the result of a question to the server.
+// once runs a check against the target and caches its result, so that many groups can share one request.
 func (t *serverSink) once(ctx context.Context, question string, ask func(context.Context) error) error {
 	if _, asked := t.answers[question]; !asked {
 		ctx, cancel := context.WithTimeout(ctx, streamcopy.CallTimeout)
@@ -173,15 +186,17 @@ func (t *serverSink) once(ctx context.Context, question string, ask func(context
 	return t.answers[question]
 }
 
-// checkManaging finds out whether the user may create the group and write its streams. It deletes a group that does not exist.
+// checkManaging returns an error unless the user may create the group on the target and write to its streams.
 func (t *serverSink) checkManaging(ctx context.Context, _ *plan, g *group) error {
 	stream := "eventstore-copy"
 	if g.Stream == eventstore.AllStreams {
 		stream = g.Stream
 	}
+	// Deleting a group that does not exist tests the permission without changing anything.
 	err := t.once(ctx, "manage "+stream, func(ctx context.Context) error {
 		return groupconfig.Send(ctx, t.Client, groupconfig.Removal(stream, "eventstore-copy-"+uuid.NewString()), nil, t.CallOptions())
 	})
+
 	if err == nil && !t.IsAdmin {
 		names := []string{groupStream(g.key(), groupconfig.CopiedSuffix)}
 		if parked := groupStream(g.key(), groupconfig.ParkedSuffix); g.parked != nil {
@@ -191,6 +206,7 @@ func (t *serverSink) checkManaging(ctx context.Context, _ *plan, g *group) error
 			err = t.once(ctx, "write "+names[i], func(ctx context.Context) error { return t.Probe(ctx, names[i], streamcopy.Size{}) })
 		}
 	}
+
 	switch {
 	case errors.Is(err, eventstore.ErrAccessDenied):
 		return fmt.Errorf("%w; connect to the target as an admin, or skip the groups", err)
@@ -200,7 +216,8 @@ func (t *serverSink) checkManaging(ctx context.Context, _ *plan, g *group) error
 	return err
 }
 
-// checkSettings knows which settings servers refuse. They check settings only in requests that store them.
+// checkSettings returns an error if the target would reject the group's settings. It duplicates the server's rules,
+// because a server validates settings only in a request that also stores them.
 func (t *serverSink) checkSettings(ctx context.Context, _ *plan, g *group) error {
 	const remedy = "; update the group in the source"
 	for _, n := range []int64{
@@ -211,11 +228,13 @@ func (t *serverSink) checkSettings(ctx context.Context, _ *plan, g *group) error
 			return fmt.Errorf("its settings must fit in 32 bits, got %d", n)
 		}
 	}
+
 	switch persistent.Strategy(g.forTarget().Strategy) {
 	case persistent.StrategyRoundRobin, persistent.StrategyDispatchToSingle, persistent.StrategyPinned, persistent.StrategyPinnedByCorrelation:
 	default:
 		return fmt.Errorf("unknown consumer strategy %q%s", g.Strategy, remedy)
 	}
+
 	switch {
 	case g.Stream == "", g.Next < 0:
 		return fmt.Errorf("it must have a stream name and a non-negative next event number, got %d", g.Next)
@@ -224,6 +243,8 @@ func (t *serverSink) checkSettings(ctx context.Context, _ *plan, g *group) error
 	case g.ReadBatch < g.Buffer && g.Strategy != pinnedByCorrelation:
 		return nil
 	}
+
+	// The remaining rules depend on the target's version.
 	ctx, cancel := context.WithTimeout(ctx, streamcopy.CallTimeout)
 	defer cancel()
 	from206, err := t.Client.Transport().KnowsFilters(ctx)
@@ -238,7 +259,8 @@ func (t *serverSink) checkSettings(ctx context.Context, _ *plan, g *group) error
 	return nil
 }
 
-// checkFilter lets the server compile the filter of a group, for a read that finds nothing.
+// checkFilter returns an error if the target rejects the group's filter. It tests the filter by reading at the end of
+// $all.
 func (t *serverSink) checkFilter(ctx context.Context, _ *plan, g *group) error {
 	if g.Where == nil {
 		return nil
@@ -246,6 +268,7 @@ func (t *serverSink) checkFilter(ctx context.Context, _ *plan, g *group) error {
 	if g.Stream != eventstore.AllStreams {
 		return errors.New("only a group on $all can have a filter")
 	}
+
 	return t.once(ctx, "filter "+g.Where.String(), func(ctx context.Context) error {
 		end, err := endOf(ctx, t.Server, eventstore.AllStreams)
 		if err == nil {
@@ -258,7 +281,7 @@ func (t *serverSink) checkFilter(ctx context.Context, _ *plan, g *group) error {
 	})
 }
 
-// checkProjection finds out whether the server writes the stream of the group as the source does.
+// checkProjection verifies that the target's system projections will fill the group's stream as the source's do.
 func (t *serverSink) checkProjection(ctx context.Context, p *plan, g *group) error {
 	if scope.KindOf(g.Stream).Treatment != scope.Projected {
 		return nil
@@ -266,17 +289,20 @@ func (t *serverSink) checkProjection(ctx context.Context, p *plan, g *group) err
 	if g.Stream == metadataLinks && g.hasProgress() {
 		return fmt.Errorf("its position cannot be translated, because a copy has different metadata events; exclude %s", g.Stream)
 	}
+
 	definition := projectionOf(g.Stream)
 	name := strings.TrimPrefix(definition, scope.ProjectionPrefix)
 	if definition == streamcopy.ByCategory && p.CategoriesDiffer() {
 		return fmt.Errorf("%s has a different rule on the target, so the group would receive different events; change the rule to %q, or exclude %s",
 			name, p.Others.CategoryRule(), g.Stream)
 	}
+
 	hasParked := g.parked != nil && len(g.parked.messages) > 0
 	canWait := !g.hasProgress() && !hasParked
 	switch state := t.RunsProjection(ctx, p.Plan, definition); {
 	case state == streamcopy.Running:
-	case state == streamcopy.PerhapsRunning && p.DryRun && !canWait: // a run that writes finds out from the first links
+	case state == streamcopy.PerhapsRunning && p.DryRun && !canWait:
+		// A real run sees whether links appear after its first writes, but a dry run writes nothing.
 		return fmt.Errorf("the copy fails unless projection %s is running on the target, which the target does not report; "+
 			"connect to it with kurrentdb://, or exclude %s", name, g.Stream)
 	case state == streamcopy.PerhapsRunning:
@@ -290,10 +316,11 @@ func (t *serverSink) checkProjection(ctx context.Context, p *plan, g *group) err
 	return nil
 }
 
-// metadataLinks is the stream of a projection whose links name the streams that metadata belong to, not the events themselves.
+// metadataLinks is the event type stream for metadata events. Its links are unusual: they name the stream that the
+// metadata belongs to, rather than the metadata event.
 const metadataLinks = scope.TypePrefix + streammeta.EventType
 
-// projectionOf returns the stream with the definition of the projection that writes $ce-CATEGORY or $et-TYPE.
+// projectionOf returns the name of the stream that defines the projection behind a $ce- or $et- stream.
 func projectionOf(stream string) string {
 	if strings.HasPrefix(stream, scope.TypePrefix) {
 		return streamcopy.ByEventType
@@ -301,17 +328,19 @@ func projectionOf(stream string) string {
 	return streamcopy.ByCategory
 }
 
-// askProjection asks the HTTP API of the target.
+// askProjection asks the target's HTTP API whether the named projection is running.
 func (p *plan) askProjection(ctx context.Context, name string) streamcopy.ProjectionState {
 	if p.toHTTP == nil {
 		return streamcopy.PerhapsRunning
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
 	all, err := p.toHTTP.Projections(ctx)
 	if errors.Is(err, admin.ErrNotFound) {
 		return streamcopy.Stopped
 	}
+
 	for i := range all {
 		if all[i].Name == name && all[i].Running() {
 			return streamcopy.Running

@@ -17,29 +17,31 @@ import (
 	"github.com/goeventstore/eventstore/persistent"
 )
 
-// groupCopy is what a server that is the sink has under the name of a group.
+// groupCopy is the target server's state for one group name. Its streams can exist even if the group does not.
 type groupCopy struct {
 	stream, name string
 
-	group      *groupconfig.Group // nil if it does not exist
-	checkpoint bool               // it has stored one
-	moved      bool               // the checkpoint is beyond the start. With some settings, a server stores one without any progress
-	parked     *parked
-	record     copyRecord
-	recorded   bool // a run has written the record
-	inspected  bool
+	group      *groupconfig.Group // nil if the target has no such group
+	checkpoint bool               // the target has a stored checkpoint for the group
+	// moved is true if the checkpoint is past the group's start. With some settings, a server stores a checkpoint even
+	// though the group has made no progress.
+	moved     bool
+	parked    *parked
+	record    copyRecord
+	recorded  bool // this or an earlier run has written record to the target
+	inspected bool
 
-	stored  *parked // the messages of the source that storeParked has stored last
-	changes [2]int  // their changes, and those of parked, at that time
+	stored  *parked // the source's parked messages, as last copied to the target
+	changes [2]int  // the change counters of stored and of parked after that copy
 }
 
-// copyRecord is the data of the last event in the stream with groupconfig.CopiedSuffix. A run writes it before each change, so
-// that a later one can tell what runs have done from what users and consumers have done.
+// copyRecord describes what a copy did to a group on the target. A run appends it to the group's "-copied" stream
+// before each change, so that a later run can distinguish these changes from the changes of users and consumers.
 type copyRecord struct {
-	Source       uuid.UUID `json:"source,omitzero"` // the id of the first event in $all of the source. A file has none
-	Starts       []string  `json:"starts"`          // the start of the group before and after the change
-	FirstParked  int64     `json:"firstParked"`     // the $tb of the parked messages
-	LastParked   int64     `json:"lastParked"`      // the number of the last one
+	Source       uuid.UUID `json:"source,omitzero"` // the ID of the first event in the source's $all; zero for a file
+	Starts       []string  `json:"starts"`          // the group's start position before and after the change
+	FirstParked  int64     `json:"firstParked"`     // the $tb of the stream of parked messages
+	LastParked   int64     `json:"lastParked"`      // the event number of the last parked message
 	LastParkedID uuid.UUID `json:"lastParkedId,omitzero"`
 }
 
@@ -49,7 +51,7 @@ func (c *groupCopy) streamOf(suffix string) string {
 	return groupStream(groupKey(c.stream, c.name), suffix)
 }
 
-// inspectGroup reads what the server has of a group.
+// inspectGroup reads a group's parked messages, checkpoint, copy record and consumer activity from the target into c.
 func (t *serverSink) inspectGroup(ctx context.Context, c *groupCopy) error {
 	reads := []func(context.Context) error{
 		func(ctx context.Context) error {
@@ -74,6 +76,7 @@ func (t *serverSink) inspectGroup(ctx context.Context, c *groupCopy) error {
 			if c.group == nil || !t.Client.Transport().Protocol().GroupInfo {
 				return nil
 			}
+
 			ctx, cancel := context.WithTimeout(ctx, streamcopy.CallTimeout)
 			defer cancel()
 			current, err := groupconfig.Current(ctx, t.Client, c.stream, c.name, t.CallOptions())
@@ -81,6 +84,7 @@ func (t *serverSink) inspectGroup(ctx context.Context, c *groupCopy) error {
 			return err
 		},
 	}
+
 	err := streamcopy.EachIndex(ctx, len(reads), func(ctx context.Context, i int) error { return reads[i](ctx) })
 	c.inspected = err == nil
 	return err
@@ -92,57 +96,64 @@ func (t *serverSink) writeRecord(ctx context.Context, c *groupCopy) error {
 	return err
 }
 
-// ours reports whether a run has created the group.
+// ours reports whether the group on the target was created by this or an earlier copy.
 func (c *groupCopy) ours() bool {
 	return c.group != nil && slices.Contains(c.record.Starts, c.group.From.String())
 }
 
-// used reports whether consumers have left traces in the group. A group with a filter stores checkpoints without any.
+// used reports whether consumers have used the group on the target, going by its checkpoint and parked messages.
 func (c *groupCopy) used(source *parked) bool {
+	// A filtered group advances its checkpoint even without consumers, so its checkpoint alone proves nothing.
 	if c.group != nil && c.moved && (c.group.Filter == nil || c.group.Busy) {
 		return true
 	}
+
 	k := c.parked
 	if first := streamcopy.RulesOf(k.Metadata).TruncateBefore; c.group != nil && !k.Soft && !k.Copied && first > c.record.FirstParked {
-		return true // a replay has hidden messages
+		return true // a replay has truncated the parked messages
 	}
+
 	unrecorded := k.messages[k.find(c.record.LastParked+1):]
 	if len(unrecorded) == 0 || c.recorded || source == nil {
 		return len(unrecorded) > 0
 	}
-	// Earlier releases wrote no record. They kept the numbers.
+
+	// Earlier releases wrote no copy record. They kept the event numbers, so compare each message with the source's.
 	return slices.ContainsFunc(unrecorded, func(m *message) bool {
 		i := source.find(m.number)
 		return i == len(source.messages) || source.messages[i].ID != m.ID
 	})
 }
 
-// forTarget returns the settings for the copy of a group.
+// forTarget returns the settings with which to create the group on the target.
 func (g *group) forTarget() groupconfig.Settings {
 	s := g.Settings
-	if s.MessageTimeout == 0 { // it is no limit for some servers, and has passed at once for the others
+	// Some servers treat 0 as no timeout, but others time out at once. The maximum works on both.
+	if s.MessageTimeout == 0 {
 		s.MessageTimeout = math.MaxInt32
 	}
 	s.Strategy = cmp.Or(s.Strategy, string(persistent.StrategyDispatchToSingle))
-	s.ResolveLinks = s.ResolveLinks && g.Where == nil // a server would deliver each new event once more for each link to it
+	// A filtered group must not resolve links. Otherwise, the server redelivers each new event once per link to it.
+	s.ResolveLinks = s.ResolveLinks && g.Where == nil
 	return s
 }
 
-// equals reports whether the group has the settings and the filter for a group of the source.
+// equals reports whether the group on the target has the same settings and filter as the source's group g.
 func (c *groupCopy) equals(g *group) bool {
 	return (c.group.Settings == g.forTarget() || c.group.Settings == g.Settings) && c.group.Filter.String() == g.Where.String()
 }
 
-// action is what a run does with the group of the sink that has the name of a group of the source.
+// action is what a run does on the target for one group of the source.
 type action int
 
 const (
-	create  action = iota // also if it exists and must be updated
-	replace               // delete it first, because an update cannot do it
-	keep                  // consumers or programs use it
+	create  action = iota // create the group, or update it if it exists
+	replace               // delete the group and recreate it, because an update cannot make the change
+	keep                  // leave the group unchanged, because consumers or applications use it
 )
 
-// decide returns what to do with the group, or why it cannot become a copy of a group of the source.
+// decide chooses whether to create, replace or keep a group on the target. It returns an error if the target's state
+// conflicts with the source's group g.
 func (t *serverSink) decide(p *plan, c *groupCopy, g *group) (action, error) {
 	const remedy = "; delete the group on the target if you do not need it, or exclude its stream"
 	used := c.used(g.parked)
@@ -153,7 +164,9 @@ func (t *serverSink) decide(p *plan, c *groupCopy, g *group) (action, error) {
 		}
 		return create, nil
 	}
-	// A group with a filter can store a checkpoint at any time, and then ignores the start of an update.
+
+	// Find out whether an update would fail to make the group match. A server ignores a new start position once the
+	// group has a checkpoint, and a filtered group can store a checkpoint at any time.
 	fixed := c.checkpoint || c.group.Filter.String() != g.Where.String() || g.Where != nil && c.ours() ||
 		g.Strategy == pinnedByCorrelation && !t.Client.Transport().Protocol().UpdatesAnyStrategy
 	switch {
@@ -173,7 +186,7 @@ func (t *serverSink) decide(p *plan, c *groupCopy, g *group) (action, error) {
 	return keep, nil
 }
 
-// hasParkedOf reports whether the group has, or had, the last parked message of the source.
+// hasParkedOf reports whether the target has, or once had, the last message that g parked in the source.
 func (c *groupCopy) hasParkedOf(g *group) bool {
 	if g.parked == nil || len(g.parked.messages) == 0 {
 		return true

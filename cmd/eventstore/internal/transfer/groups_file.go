@@ -21,14 +21,15 @@ type GroupPart struct {
 	Parked  map[int64]*ParkedLink `json:"parked,omitempty"`
 }
 
-// partSize is how many bytes the record of a group or a part may have, if each byte of its strings needs six in JSON.
+// partSize is the maximum size in bytes of one line of a group in an export file. A larger group takes several lines.
 const partSize = 32 << 20
 
-// addGroups writes the groups, each after the stream of its parked messages. It reads the stream of several groups only once.
+// addGroups writes all groups to the export file, each preceded by its parked messages.
 func (t *fileSink) addGroups(ctx context.Context, p *plan) error {
 	if slices.ContainsFunc(p.groups, func(g *group) bool { return g.err != nil }) {
 		return streamcopy.ErrIncomplete
 	}
+
 	for _, g := range p.groups {
 		if !scope.Renumbered(g.Stream) {
 			if err := t.addGroup(g, nil); err != nil {
@@ -36,11 +37,14 @@ func (t *fileSink) addGroups(ctx context.Context, p *plan) error {
 			}
 		}
 	}
+
 	for _, list := range p.groupsByStream() {
 		from, isServer := p.From.(*serverSource)
 		if !isServer {
 			return fmt.Errorf("%w: groups on %s need a server as the source or the target", errors.ErrUnsupported, list[0].Stream)
 		}
+
+		// Sort the groups by checkpoint, so that one pass over the stream serves all of them.
 		slices.SortStableFunc(list, func(a, b *group) int { return compareCheckpoints(a.at, b.at) })
 		source := newCursor(from.Server, list[0].Stream, eventstore.Start)
 		tracker := newRefTracker(&p.Select)
@@ -62,6 +66,7 @@ func (t *fileSink) addGroups(ctx context.Context, p *plan) error {
 					return err
 				}
 			}
+
 			if err := t.addGroup(g, handled); err != nil {
 				return err
 			}
@@ -74,24 +79,27 @@ func (t *fileSink) addGroup(g *group, handled *Handled) error {
 	if err := t.addParked(g); err != nil {
 		return err
 	}
+
 	parts := []GroupPart{{}}
 	size := 0
-	// room returns the part that has room for some more text.
+	// room returns the part to which the given strings should be added. It starts a new part if the last is full.
 	room := func(texts ...string) *GroupPart {
 		need := 64
 		for _, text := range texts {
-			need += 6 * len(text)
+			need += 6 * len(text) // JSON needs up to six bytes to escape one byte
 		}
 		size += need
 		if size > partSize {
 			parts, size = append(parts, GroupPart{}), need
 		}
+
 		part := &parts[len(parts)-1]
 		if handled != nil && part.Handled == nil {
 			part.Handled = newHandled()
 		}
 		return part
 	}
+
 	room(g.Stream, g.Name, g.Where.String())
 	if handled != nil {
 		for name, number := range handled.Streams {
@@ -110,6 +118,7 @@ func (t *fileSink) addGroup(g *group, handled *Handled) error {
 			part.Parked[m.number] = m.raw.to
 		}
 	}
+
 	record := g.Group
 	record.Handled, record.Parked = parts[0].Handled, parts[0].Parked
 	t.counted.Groups++
@@ -128,6 +137,7 @@ func (t *fileSink) addParked(g *group) error {
 	if k == nil || k.Soft || k.Hard || isUnused {
 		return nil
 	}
+
 	first := k.Last + 1 - int64(len(k.messages)) // the numbers of a stream in a file have no gaps
 	r := &State{Stream: groupStream(g.key(), groupconfig.ParkedSuffix), First: first, Last: k.Last, LastID: k.LastID}
 	r.MetadataBase64 = k.metadataBefore(first)
@@ -136,6 +146,7 @@ func (t *fileSink) addParked(g *group) error {
 	}
 	t.counted.Streams++
 	err := t.add(&Record{State: r})
+
 	for i := 0; err == nil && i < len(k.messages); i++ {
 		m := k.messages[i]
 		m.number = first + int64(i)
@@ -153,7 +164,7 @@ type fileGroups struct {
 	parked map[string]*parked
 }
 
-// add takes a record if it belongs to a group, and reports whether it does.
+// add collects r if it is a record of a group or of its parked messages, and reports whether it was.
 func (f *fileGroups) add(p *plan, r *Record) bool {
 	switch {
 	case r.State != nil && scope.KindOf(r.State.Stream).Treatment == scope.OfGroups:
@@ -172,7 +183,7 @@ func (f *fileGroups) add(p *plan, r *Record) bool {
 	case r.Group != nil:
 		g := &group{Group: *r.Group}
 		g.Handled, g.Parked = nil, nil
-		if g.Next == math.MinInt64 { // earlier releases wrote this after a hard delete
+		if g.Next == math.MinInt64 { // earlier releases wrote this value after a hard delete
 			g.Next = 0
 		}
 		if name := groupStream(g.key(), groupconfig.ParkedSuffix); p.wantsParked(name) {
@@ -188,6 +199,7 @@ func (f *fileGroups) add(p *plan, r *Record) bool {
 	return true
 }
 
+// extend adds the handled events and parked links from one line of an export file to the group.
 func (g *group) extend(p *plan, part *GroupPart) {
 	if part.Handled != nil && p.copiesGroups && p.Select.HasGroupsOf(g.Stream) {
 		if g.handled == nil {
@@ -195,6 +207,7 @@ func (g *group) extend(p *plan, part *GroupPart) {
 		}
 		g.handled.add(p.names, part.Handled)
 	}
+
 	for number, to := range part.Parked {
 		if k := g.parked; k != nil {
 			if i := k.find(number); i < len(k.messages) && k.messages[i].number == number && k.messages[i].raw != nil {
@@ -204,17 +217,19 @@ func (g *group) extend(p *plan, part *GroupPart) {
 	}
 }
 
-// finish adds the groups to the plan, at the end of the file.
+// finish adds the collected groups to the plan. Call it after the whole file has been read.
 func (f *fileGroups) finish(p *plan) {
 	for _, g := range f.groups {
 		p.addGroup(g)
 		delete(f.parked, groupStream(g.key(), groupconfig.ParkedSuffix))
 	}
+
 	for _, g := range p.groups {
 		if g.parked != nil && slices.ContainsFunc(g.parked.messages, func(m *message) bool { return m.raw != nil && m.raw.to == nil }) {
 			p.NoteEach(noteGroupLinks, g.key())
 		}
 	}
+
 	for _, name := range slices.Sorted(maps.Keys(f.parked)) {
 		if k := f.parked[name]; k.RunStart <= k.Last {
 			p.noteOrphan(name)

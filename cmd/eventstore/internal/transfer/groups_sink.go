@@ -27,19 +27,20 @@ func ToServer(s streamcopy.Server) Sink {
 	}
 }
 
-// serverSink is a server as the sink, with its groups.
+// serverSink writes streams and groups to a target server.
 type serverSink struct {
 	*streamcopy.ServerSink
 
 	plan        *plan
-	copies      map[string]*groupCopy  // by their keys
-	translators map[string]*translator // by their streams
-	source      uuid.UUID              // see copyRecord
-	answers     map[string]error       // see once
+	copies      map[string]*groupCopy  // the target's state for each group, by group key
+	translators map[string]*translator // the checkpoint translator for each stream name
+	source      uuid.UUID              // identifies the source server: the ID of its first event in $all
+	answers     map[string]error       // cached results of checks against the target
 }
 
 func (t *serverSink) Check(ctx context.Context, streams *streamcopy.Plan) error {
-	if err := t.ServerSink.Check(ctx, streams); err != nil || t.Client.Transport().ReadOnly() { // that is refused already
+	// The stream check has already rejected a read-only client, so its groups need no check.
+	if err := t.ServerSink.Check(ctx, streams); err != nil || t.Client.Transport().ReadOnly() {
 		return err
 	}
 	return t.checkGroups(ctx, t.plan)
@@ -52,33 +53,36 @@ func (t *serverSink) Finish(ctx context.Context, streams *streamcopy.Plan) error
 	return t.ServerSink.Finish(ctx, streams)
 }
 
-// BetweenRounds does all that takes longer for a larger database: it translates checkpoints, and stores parked messages. The
-// groups are created at the end, because a group with a filter moves by itself.
+// BetweenRounds translates checkpoints and stores parked messages ahead of the downtime, because this work grows with
+// the database. The groups themselves are created only at the end, because a filtered group advances on its own.
 func (t *serverSink) BetweenRounds(ctx context.Context, _ *streamcopy.Plan) error {
 	p := t.plan
 	if len(p.groups) == 0 {
 		return nil
 	}
+
 	p.Progress.Begin("preparing groups")
 	for definition, state := range t.Projections {
 		if state == streamcopy.PerhapsRunning && t.HasLinks(ctx) {
 			t.Projections[definition] = streamcopy.Running
 		}
 	}
+
 	if _, err := t.prepareGroups(ctx, p, false); err != nil {
 		return err
 	}
 	if !p.InUse && slices.ContainsFunc(p.groups, func(g *group) bool { return g.err != nil }) {
-		return streamcopy.ErrIncomplete // before the writers are stopped
+		return streamcopy.ErrIncomplete // fail now, before the user stops the writers for the last round
 	}
 	return nil
 }
 
-// addGroups makes the groups of the server those of the source, after the last round.
+// addGroups creates, updates and deletes groups on the target to match the source. It runs after the last round.
 func (t *serverSink) addGroups(ctx context.Context, p *plan) error {
 	if len(p.groups)+len(t.copies) == 0 {
 		return nil
 	}
+
 	step := p.Progress.Begin("creating groups")
 	if err := t.inspectGroups(ctx, p, true); err != nil {
 		return err
@@ -88,10 +92,12 @@ func (t *serverSink) addGroups(ctx context.Context, p *plan) error {
 			g.fail(t.checkGroup(ctx, p, g))
 		}
 	}
+
 	starts, err := t.prepareGroups(ctx, p, true)
 	if err != nil {
 		return err
 	}
+
 	step.Done.Store(0)
 	step.Total.Store(int64(len(p.groups)))
 	err = t.eachGroup(ctx, p, func(ctx context.Context, g *group, c *groupCopy) error {
@@ -109,6 +115,7 @@ func (t *serverSink) addGroups(ctx context.Context, p *plan) error {
 	if err != nil {
 		return err
 	}
+
 	leftovers := slices.DeleteFunc(t.leftovers(p), func(c *groupCopy) bool { return !t.removes(p, c) })
 	return streamcopy.EachIndex(ctx, len(leftovers), func(ctx context.Context, i int) error {
 		if err := t.deleteGroup(ctx, leftovers[i]); err != nil {
@@ -118,7 +125,7 @@ func (t *serverSink) addGroups(ctx context.Context, p *plan) error {
 	})
 }
 
-// eachGroup calls f side by side for the groups that have not failed. An error of f makes its group fail.
+// eachGroup calls f concurrently for each group that has not failed. If f returns an error, only that group fails.
 func (t *serverSink) eachGroup(ctx context.Context, p *plan, f func(context.Context, *group, *groupCopy) error) error {
 	err := streamcopy.EachIndex(ctx, len(p.groups), func(ctx context.Context, i int) error {
 		if g := p.groups[i]; g.err == nil {
@@ -132,15 +139,18 @@ func (t *serverSink) eachGroup(ctx context.Context, p *plan, f func(context.Cont
 	return err
 }
 
-// prepareGroups stores the parked messages of the groups, and returns the starts of those whose streams have other numbers.
+// prepareGroups translates the groups' checkpoints and stores their parked messages on the target. It returns the start
+// positions of the groups on $all and on projection streams.
 func (t *serverSink) prepareGroups(ctx context.Context, p *plan, last bool) (map[*group]groupStart, error) {
 	starts := t.findStarts(ctx, p, last)
 	t.translateLinks(ctx, p, last)
+
 	return starts, t.eachGroup(ctx, p, func(ctx context.Context, g *group, c *groupCopy) error {
 		what, err := t.decide(p, c, g)
 		if err == nil && what == replace {
 			err = t.deleteGroup(ctx, c)
 		}
+
 		untranslated := func(m *message) bool { return m.raw != nil && m.raw.to != nil && m.raw.copied == nil }
 		switch {
 		case err != nil:
@@ -152,12 +162,13 @@ func (t *serverSink) prepareGroups(ctx context.Context, p *plan, last bool) (map
 	})
 }
 
-// storeGroup creates or updates a group, so that it begins where that of the source has stopped.
+// storeGroup creates or updates a group on the target, so that it resumes where the source's group stopped.
 func (t *serverSink) storeGroup(ctx context.Context, g *group, c *groupCopy, translated eventstore.Checkpoint) error {
 	start, err := t.startAt(ctx, g, c, translated)
 	if err != nil || c.group != nil && c.group.From == start && c.equals(g) && c.ours() {
 		return err
 	}
+
 	command, conflict, where := messages.CreatePersistentSubscription, persistent.ErrGroupExists, g.Where.Where()
 	c.record.Starts = []string{start.String()}
 	if c.group != nil {
@@ -167,18 +178,21 @@ func (t *serverSink) storeGroup(ctx context.Context, g *group, c *groupCopy, tra
 	if err := t.writeRecord(ctx, c); err != nil {
 		return err
 	}
-	if c.group == nil && c.checkpoint { // a deleted group has left it behind, and the new one would continue there
+
+	// Remove the checkpoint that a deleted group left behind. Otherwise, the new group would resume from there.
+	if c.group == nil && c.checkpoint {
 		if err := t.deleteStream(ctx, c.streamOf(groupconfig.CheckpointSuffix)); err != nil {
 			return err
 		}
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, streamcopy.CallTimeout)
 	defer cancel()
 	settings := g.forTarget()
 	return groupconfig.Send(ctx, t.Client, groupconfig.Change(command, &settings, start, where), conflict, t.CallOptions())
 }
 
-// startAt returns the start of a group as servers store it: Start, or at an event.
+// startAt returns a group's start position in the form that servers store: either Start or the first event to deliver.
 func (t *serverSink) startAt(ctx context.Context, g *group, c *groupCopy, translated eventstore.Checkpoint) (start eventstore.Checkpoint, err error) {
 	if g.Stream != eventstore.AllStreams {
 		next := g.Next
@@ -187,6 +201,7 @@ func (t *serverSink) startAt(ctx context.Context, g *group, c *groupCopy, transl
 		}
 		return groupconfig.ParseStart(fmt.Sprint(next))
 	}
+
 	for recorded := false; !translated.IsStart(); recorded = true {
 		switch e, err := firstAfter(ctx, t.Server, g.Stream, translated); {
 		case err != nil:
@@ -196,7 +211,9 @@ func (t *serverSink) startAt(ctx context.Context, g *group, c *groupCopy, transl
 		case recorded:
 			return start, fmt.Errorf("$all of the target has no event %v", translated)
 		}
-		if err := t.writeRecord(ctx, c); err != nil { // a group cannot begin after the last event of $all
+
+		// A group cannot start after the last event of $all, so write an event at which it can start.
+		if err := t.writeRecord(ctx, c); err != nil {
 			return start, err
 		}
 	}
@@ -217,7 +234,8 @@ func (t *serverSink) deleteGroup(ctx context.Context, c *groupCopy) error {
 		}
 	}
 	c.group = nil
-	// The reply does not wait for the deletes of the two streams.
+
+	// The server replies before it has deleted the group's streams, so poll until the parked messages are gone.
 	for deadline := time.Now().Add(streamcopy.CallTimeout); ; {
 		if err := t.inspectGroup(ctx, c); err != nil || len(c.parked.messages) == 0 {
 			c.record.Starts = nil

@@ -30,17 +30,17 @@ func FromServer(s streamcopy.Server) Source {
 	}
 }
 
-// serverSource is a server as the source, with its groups. It takes checkpoints and parked messages from the same part of the
-// log as the events, or reads them before it, so that no group is ahead of the copy.
+// serverSource reads streams and groups from a source server. No group may be ahead of the copied events, so it takes
+// checkpoints and parked messages from the same part of the log as the events, or reads them earlier.
 type serverSource struct {
 	*streamcopy.ServerSource
 
 	plan    *plan
-	lists   map[string][]*listed           // the groups in each stream that stores groups
-	streams map[string]*sourceStream       // the other streams of groups
-	twice   map[eventRef]streamcopy.Repeat // the events that $all has more than once
+	lists   map[string][]*listed           // the current groups, by the name of the stream that lists them
+	streams map[string]*sourceStream       // the groups' own streams, such as checkpoints, by name
+	twice   map[eventRef]streamcopy.Repeat // the event numbers that occur more than once in $all
 
-	listsRead map[string]int64 // the last number of each list when the hidden streams were read
+	listsRead map[string]int64 // the last event number of each group list when readHidden ran
 }
 
 func (f *serverSource) FindChanges(ctx context.Context, streams *streamcopy.Plan) error {
@@ -53,31 +53,32 @@ func (f *serverSource) FindChanges(ctx context.Context, streams *streamcopy.Plan
 	return f.surveyGroups(ctx, f.plan)
 }
 
-// listed is a group in the list of a server.
+// listed is one entry in the source server's list of groups.
 type listed struct {
 	groupconfig.Group
 
 	*creation
 }
 
-// creation is the moment of the oldest list that has a group. A group that begins at the end and has no checkpoint continues
-// there.
+// creation records when a group first appeared in the server's list of groups. A group that was created to start at the
+// end of its stream resumes from this point if it has no checkpoint.
 type creation struct {
-	number   int64               // of the event with this list
-	position eventstore.Position // of that event
-	next     int64               // the next event in the stream of the group, or -1 if it is not known yet
+	number   int64               // the event number of the first list that has the group
+	position eventstore.Position // the position of that list in $all
+	next     int64               // the next event number of the group's stream at that time, or -1 if unknown
 }
 
-// sourceStream is a stream of a group.
+// sourceStream is the state of one of a group's own streams in the source, such as its checkpoint stream.
 type sourceStream struct {
-	parked // has messages only if the run wants them
+	parked // holds messages only if the run copies them
 
-	checkpoint string              // the data of the last event, if it is one
-	position   eventstore.Position // of that event, or zero
-	err        error               // why it cannot be read
+	checkpoint string              // the data of the last event, or "" if that event is not a checkpoint
+	position   eventstore.Position // the position of the last event, or zero if unknown
+	err        error               // why the stream cannot be read
 }
 
-// isHidden reports whether servers leave a stream of a group out of $all.
+// isHidden reports whether servers omit the stream from $all. They omit the checkpoints and parked messages of groups
+// on $all.
 func isHidden(name string) bool {
 	return strings.HasPrefix(name, groupconfig.Prefix+groupKey(eventstore.AllStreams, "")) &&
 		(strings.HasSuffix(name, groupconfig.CheckpointSuffix) || strings.HasSuffix(name, groupconfig.ParkedSuffix))
@@ -99,22 +100,24 @@ func (s *sourceStream) setCheckpoint(r *eventstore.ResolvedEvent) {
 	}
 }
 
-// readHidden reads the checkpoints and the parked messages that are not in $all. It runs before a survey finds the end of
-// the log.
+// readHidden reads the checkpoints and parked messages that servers omit from $all. It must run before the scan fixes
+// the end of the round, so that no group is ahead of the copied events.
 func (f *serverSource) readHidden(ctx context.Context, p *plan) error {
 	if !p.copiesGroups || !p.Select.All() && !slices.ContainsFunc(append([]string{p.Select.Category}, p.Select.Streams...), func(name string) bool {
 		return strings.HasPrefix(name, eventstore.AllStreams)
 	}) {
 		return nil
 	}
+
 	last := make([]eventstore.ResolvedEvent, len(listStreams))
 	err := streamcopy.EachIndex(ctx, len(last), func(ctx context.Context, i int) (err error) {
 		last[i], err = f.Last(ctx, listStreams[i])
 		return err
 	})
-	if errors.Is(err, eventstore.ErrAccessDenied) { // surveyGroups reports it for the groups that it concerns
+	if errors.Is(err, eventstore.ErrAccessDenied) { // newGroup reports the error for each affected group
 		return nil
 	}
+
 	lists := make(map[string]int64)
 	var keys []string
 	for i := 0; err == nil && i < len(last); i++ {
@@ -136,16 +139,20 @@ func (f *serverSource) readHidden(ctx context.Context, p *plan) error {
 		return err
 	}
 	f.listsRead = lists
+
 	return streamcopy.EachIndex(ctx, len(keys), func(ctx context.Context, i int) error {
-		// The checkpoint comes first, because it passes a message only after that is parked.
+		// Read the checkpoint first. A server parks a message before it moves the checkpoint past it, so this order
+		// misses no message.
 		name := groupStream(keys[i], groupconfig.CheckpointSuffix)
 		s := f.streams[name]
 		last, err := f.Last(ctx, name)
 		s.setCheckpoint(&last)
+
 		name = groupStream(keys[i], groupconfig.ParkedSuffix)
 		if err == nil && p.wantsParked(name) {
 			err = f.streams[name].read(ctx, f.Server, name)
 		}
+
 		s.err = nil
 		if errors.Is(err, eventstore.ErrAccessDenied) || errors.Is(err, eventstore.ErrStreamDeleted) {
 			s.err, err = err, nil
@@ -154,7 +161,7 @@ func (f *serverSource) readHidden(ctx context.Context, p *plan) error {
 	})
 }
 
-// sawOfGroups records an event of a stream of the groups in $all.
+// sawOfGroups records a group-related event that the scan found in $all, such as a checkpoint or a parked message.
 func (f *serverSource) sawOfGroups(p *plan, r *eventstore.ResolvedEvent) error {
 	name, isMetadata := streamcopy.StreamOf(r.Event)
 	switch {
@@ -173,16 +180,19 @@ func (f *serverSource) sawOfGroups(p *plan, r *eventstore.ResolvedEvent) error {
 	return nil
 }
 
-// listGroups records an event that has all groups. A group that the event before had too keeps its time of creation.
+// listGroups records a new version of the server's group list. Groups that were already listed keep their creation
+// point.
 func (f *serverSource) listGroups(p *plan, r *eventstore.ResolvedEvent) error {
 	stored, err := groupconfig.Decode(r.Event)
 	if err != nil {
 		return err
 	}
+
 	before := make(map[string]*creation)
 	for _, g := range f.lists[r.Event.Stream] {
 		before[groupKey(g.Stream, g.Name)] = g.creation
 	}
+
 	list := make([]*listed, len(stored))
 	for i, g := range stored {
 		c := before[groupKey(g.Stream, g.Name)]
@@ -200,11 +210,12 @@ func (f *serverSource) listGroups(p *plan, r *eventstore.ResolvedEvent) error {
 	return nil
 }
 
-// surveyGroups sets the groups of the plan at the end of a survey.
+// surveyGroups rebuilds the plan's groups from what the scan of the source has found.
 func (f *serverSource) surveyGroups(ctx context.Context, p *plan) error {
 	f.keepRepeats(p)
+
 	p.groups = nil
-	var stored []*listed // for each group of the plan
+	var stored []*listed // stored[i] is the list entry of p.groups[i]
 	owned := make(map[string]bool)
 	for _, list := range listStreams {
 		for _, l := range f.lists[list] {
@@ -216,11 +227,13 @@ func (f *serverSource) surveyGroups(ctx context.Context, p *plan) error {
 			}
 		}
 	}
+
 	for _, name := range slices.Sorted(maps.Keys(f.streams)) {
 		if s := f.streams[name]; !owned[name] && !isHidden(name) && s.FirstByRules() <= s.Last {
 			p.noteOrphan(name)
 		}
 	}
+
 	err := streamcopy.EachIndex(ctx, len(stored), func(ctx context.Context, i int) error {
 		if g := p.groups[i]; g.err == nil {
 			return g.tolerate(errors.Join(f.locate(ctx, p, g, stored[i]), f.checkReplayed(ctx, g)))
@@ -230,20 +243,23 @@ func (f *serverSource) surveyGroups(ctx context.Context, p *plan) error {
 	if err != nil {
 		return err
 	}
+
 	return f.readLinks(ctx, p)
 }
 
-// checkReplayed refuses a group whose replayed messages wait, because a copy would not have them.
+// checkReplayed marks a group as failed if it has unfinished replayed messages, because a copy would lose them.
 func (f *serverSource) checkReplayed(ctx context.Context, g *group) error {
 	if g.parked == nil || g.parked.FirstByRules() <= 0 {
 		return nil
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, streamcopy.CallTimeout)
 	defer cancel()
 	err := groupconfig.CheckReplayed(ctx, f.Client, &g.Settings, f.CallOptions())
 	if !errors.Is(err, groupconfig.ErrReplayed) {
 		return err
 	}
+
 	if !f.Client.Transport().Protocol().GroupInfo {
 		g.mayHaveReplayed = true
 		return nil
@@ -255,26 +271,30 @@ func (f *serverSource) checkReplayed(ctx context.Context, g *group) error {
 	return infoErr
 }
 
-// newGroup returns a group with its checkpoint in the source.
+// newGroup builds a group from its list entry, and adds its checkpoint and parked messages in the source.
 func (f *serverSource) newGroup(p *plan, list string, l *listed) *group {
 	g := &group{Group: Group{Settings: l.Settings, Where: l.Filter}, at: l.From}
 	if l.Err != nil {
 		g.fail(fmt.Errorf("%w; exclude %s and create the group yourself", l.Err, g.Stream))
 	}
+
 	name := groupStream(g.key(), groupconfig.CheckpointSuffix)
 	s := f.streams[name]
 	switch last, read := f.listsRead[list]; {
 	case !isHidden(name):
 	case !read:
 		g.fail(fmt.Errorf("read its checkpoint: %w; connect to the source as an admin", eventstore.ErrAccessDenied))
-	case l.number > last: // it is newer than readHidden, which may have read an earlier group with its name
+	case l.number > last:
+		// The group was created after readHidden ran, so the data read there may belong to an older group of this name.
 		return g
 	case s != nil && s.err != nil:
 		g.fail(fmt.Errorf("read its checkpoint and its parked messages: %w", s.err))
 	}
+
 	if parked := groupStream(g.key(), groupconfig.ParkedSuffix); f.streams[parked] != nil && p.wantsParked(parked) {
 		g.parked = &f.streams[parked].parked
 	}
+
 	if s == nil || s.checkpoint == "" || !isHidden(name) && s.FirstByRules() > s.Last {
 		return g
 	}
@@ -282,8 +302,9 @@ func (f *serverSource) newGroup(p *plan, list string, l *listed) *group {
 	if err == nil && !at.IsStart() {
 		g.at, err = at, checkKind(g.Stream, at)
 	}
+
 	if position, inLog := at.Position(); err == nil && inLog {
-		// A group with a filter can store the position of a hidden event, which may follow the last one of $all.
+		// A filtered group can checkpoint at an event that $all omits, so allow a position past the visible end.
 		end := max(p.UpTo.Commit, s.position.Commit)
 		if s.position.Commit == 0 {
 			end += hiddenTail
@@ -296,7 +317,8 @@ func (f *serverSource) newGroup(p *plan, list string, l *listed) *group {
 	return g
 }
 
-// storedCheckpoint parses the data of an event with a checkpoint. It returns Start for -1, which says that nothing is handled.
+// storedCheckpoint parses the data of a checkpoint event. The value -1 means that nothing was handled, and yields
+// Start.
 func storedCheckpoint(data string) (eventstore.Checkpoint, error) {
 	if strings.HasPrefix(strings.TrimLeft(data, `"C:`), "-1") {
 		return eventstore.Start, nil
@@ -304,7 +326,8 @@ func storedCheckpoint(data string) (eventstore.Checkpoint, error) {
 	return ParseCheckpoint(data)
 }
 
-// hiddenTail is how many bytes of hidden events may follow the last event of $all, if the server does not tell their positions.
+// hiddenTail is how many bytes a checkpoint may lie past the last visible event of $all, because the log can end with
+// events that $all omits. It applies only if the server does not report their positions.
 const hiddenTail = 64 << 20
 
 func badCheckpoint(g *group, err error) error {
@@ -314,7 +337,8 @@ func badCheckpoint(g *group, err error) error {
 	return fmt.Errorf("%w; delete the group in the source, or exclude %s", err, g.Stream)
 }
 
-// locate replaces the end in the checkpoint of a group, and sets Next for a stream that is copied.
+// locate works out exactly where a group resumes in the source. It replaces an End checkpoint with the point at which
+// the group was created. For a stream that keeps its event numbers, it stores the result in g.Next.
 func (f *serverSource) locate(ctx context.Context, p *plan, g *group, l *listed) error {
 	number, _ := g.at.Number()
 	switch {
@@ -327,8 +351,8 @@ func (f *serverSource) locate(ctx context.Context, p *plan, g *group, l *listed)
 		g.Next = number
 		if g.at.IsEnd() {
 			g.Next = l.next
-		} else if s := p.ByName[g.Stream]; s != nil && s.From.Hard && number >= math.MaxInt32 { // it has handled the delete
-			g.Next = s.From.Last + 1
+		} else if s := p.ByName[g.Stream]; s != nil && s.From.Hard && number >= math.MaxInt32 {
+			g.Next = s.From.Last + 1 // the group has handled the hard delete
 		} else if g.at.Exclusive() && number < math.MaxInt64 {
 			g.Next++
 		}
@@ -355,13 +379,15 @@ func (f *serverSource) locate(ctx context.Context, p *plan, g *group, l *listed)
 	return nil
 }
 
-// firstLinkAfter returns the number of the first link in the stream of a projection that is not for an event before a position.
+// firstLinkAfter searches a projection's stream for the first link whose original event comes after a position in $all,
+// and returns the link's number. A link without a position counts as later.
 func (f *serverSource) firstLinkAfter(ctx context.Context, stream string, at eventstore.Position) (int64, error) {
 	end, err := endOf(ctx, f.Server, stream)
 	low, high := int64(0), int64(0)
 	if last, ok := end.Number(); ok && end.Exclusive() {
 		high = last + 1
 	}
+
 	for err == nil && low < high {
 		middle, later := low+(high-low)/2, true
 		var e *entry
@@ -379,7 +405,7 @@ func (f *serverSource) firstLinkAfter(ctx context.Context, stream string, at eve
 	return low, err
 }
 
-// keepRepeats remembers the events of the round that $all has more than once.
+// keepRepeats saves the event numbers that occur more than once in this round's part of $all, for use in later rounds.
 func (f *serverSource) keepRepeats(p *plan) {
 	for _, s := range p.Round {
 		for number, twice := range s.Repeats {
@@ -388,12 +414,14 @@ func (f *serverSource) keepRepeats(p *plan) {
 	}
 }
 
-// isCut reports whether an event of $all, or the event of a link, is the rest of a cut append. A copy does not have it.
+// isCut reports whether e, or the event that it links to, was left behind by an interrupted append. Such an event is in
+// $all but not in its stream, so it is not copied.
 func (f *serverSource) isCut(p *plan, e *entry, ref eventRef) bool {
 	s := p.ByName[ref.stream]
 	if ref.kind != refEvent || s == nil || !s.Known || s.From.Hard {
 		return false
 	}
+
 	twice, repeated := f.twice[ref]
 	if !repeated {
 		return ref.number > s.From.Last

@@ -12,20 +12,22 @@ import (
 	"github.com/goeventstore/eventstore/internal/app/streamcopy"
 )
 
-// waitForProjection repeats f while it returns errBehind. While following, a projection that is known to run may catch up in a
-// later round.
+// waitForProjection retries f while it returns errBehind, to give the target's projection time to catch up.
 func (t *serverSink) waitForProjection(ctx context.Context, p *plan, stream string, last bool, f func() error) error {
 	wait := projectionWait{target: t.Server, stream: stream, inUse: p.InUse}
 	if last || t.Projections[projectionOf(stream)] != streamcopy.Running {
 		return wait.retry(ctx, projectionPatience, f)
 	}
+
+	// The projection is running and can catch up in a later round, so wait only briefly and accept that it lags.
 	if err := wait.retry(ctx, time.Second, f); !errors.Is(err, errBehind) {
 		return err
 	}
 	return nil
 }
 
-// needsTranslation reports whether a round translates the checkpoint of a group on $all or on a projection's stream.
+// needsTranslation reports whether this round should translate the checkpoint of a group on $all or a projection's
+// stream.
 func (t *serverSink) needsTranslation(p *plan, g *group, last bool) bool {
 	what, _ := t.decide(p, t.copies[g.key()], g)
 	switch {
@@ -36,11 +38,12 @@ func (t *serverSink) needsTranslation(p *plan, g *group, last bool) bool {
 	case last:
 		return false
 	}
-	// It may save its first checkpoint during the downtime, so the translator keeps up if it can.
+
+	// The group may save its first checkpoint during the downtime, so keep the translator up to date if possible.
 	return g.Stream == eventstore.AllStreams || t.Projections[projectionOf(g.Stream)] == streamcopy.Running
 }
 
-// findStarts translates the checkpoints of the groups. It reads each stream once for all of its groups.
+// findStarts translates each group's checkpoint to its start on the target. Groups on the same stream share one read.
 func (t *serverSink) findStarts(ctx context.Context, p *plan, last bool) map[*group]groupStart {
 	from, isServer := p.From.(*serverSource)
 	var lists [][]*group
@@ -55,14 +58,18 @@ func (t *serverSink) findStarts(ctx context.Context, p *plan, last bool) map[*gr
 			t.translators[stream] = newTranslator(p, t.Server, from, stream)
 		}
 	}
+
 	find := t.searchStarts
 	if isServer {
 		find = t.translateStarts
 	}
+
 	var mu sync.Mutex
 	starts := make(map[*group]groupStart)
-	_ = streamcopy.EachIndex(ctx, len(lists), func(ctx context.Context, i int) error { // eachGroup reports the end of ctx
+	// The only possible error is a canceled or expired context, which the caller reports later.
+	_ = streamcopy.EachIndex(ctx, len(lists), func(ctx context.Context, i int) error {
 		found, err := find(ctx, p, lists[i], last)
+
 		mu.Lock()
 		defer mu.Unlock()
 		for j, g := range lists[i] {
@@ -74,7 +81,7 @@ func (t *serverSink) findStarts(ctx context.Context, p *plan, last bool) map[*gr
 	return starts
 }
 
-// translateStarts returns the starts of the groups of a server that are on one stream.
+// translateStarts returns where groups from a source server start on the target. All must be on the same stream.
 func (t *serverSink) translateStarts(ctx context.Context, p *plan, groups []*group, last bool) ([]groupStart, error) {
 	stream := groups[0].Stream
 	x := t.translators[stream]
@@ -82,12 +89,14 @@ func (t *serverSink) translateStarts(ctx context.Context, p *plan, groups []*gro
 	for i, g := range groups {
 		checkpoints[i] = g.at
 	}
+
 	err := t.waitForProjection(ctx, p, stream, last, func() error {
 		if err := x.addPairs(ctx, checkpoints, !last); err != nil {
 			return err
 		}
 		return x.translate(ctx, checkpoints)
 	})
+
 	starts := make([]groupStart, len(groups))
 	for i, g := range groups {
 		starts[i] = x.starts[g.at]
@@ -95,7 +104,7 @@ func (t *serverSink) translateStarts(ctx context.Context, p *plan, groups []*gro
 	return starts, err
 }
 
-// searchStarts is translateStarts for the groups of a file.
+// searchStarts returns where groups from an export file start on the target. All must be on the same stream.
 func (t *serverSink) searchStarts(ctx context.Context, p *plan, groups []*group, last bool) ([]groupStart, error) {
 	stream := groups[0].Stream
 	x := newSearch(t.Server, &p.Select, stream, p.names)
@@ -104,10 +113,12 @@ func (t *serverSink) searchStarts(ctx context.Context, p *plan, groups []*group,
 	for _, g := range groups {
 		x.readers = append(x.readers, reader{handled: g.handled})
 	}
+
 	err := t.waitForProjection(ctx, p, stream, last, func() error {
 		if err := x.readNew(ctx); err != nil {
 			return err
 		}
+
 		for _, r := range x.readers {
 			if r.final {
 				continue
@@ -123,6 +134,7 @@ func (t *serverSink) searchStarts(ctx context.Context, p *plan, groups []*group,
 	if err == nil {
 		err = x.waitForOptional(ctx)
 	}
+
 	starts := make([]groupStart, len(groups))
 	for i, r := range x.readers {
 		starts[i] = groupStart{checkpoint: r.result.Checkpoint, redelivers: r.result.Repeated > 0}
@@ -130,7 +142,7 @@ func (t *serverSink) searchStarts(ctx context.Context, p *plan, groups []*group,
 	return starts, err
 }
 
-// translateLinks finds the data that the parked links into streams of projections need in the copy.
+// translateLinks redirects parked messages that point into a projection's stream, whose numbers differ on the target.
 func (t *serverSink) translateLinks(ctx context.Context, p *plan, last bool) {
 	var streams []string
 	links := make(map[string][]*rawLink)
@@ -141,11 +153,14 @@ func (t *serverSink) translateLinks(ctx context.Context, p *plan, last bool) {
 		}
 		links[l.stream] = append(links[l.stream], l)
 	}
+
 	failed := make([]error, len(streams))
-	_ = streamcopy.EachIndex(ctx, len(streams), func(ctx context.Context, i int) error { // eachGroup reports the end of ctx
+	// The only possible error is a canceled or expired context, which the caller reports later.
+	_ = streamcopy.EachIndex(ctx, len(streams), func(ctx context.Context, i int) error {
 		failed[i] = t.waitForProjection(ctx, p, streams[i], last, func() error { return t.findLinks(ctx, p, streams[i], links[streams[i]]) })
 		return nil
 	})
+
 	for i, err := range failed {
 		for _, g := range p.groups {
 			if err != nil && g.parked != nil && slices.ContainsFunc(g.parked.messages, func(m *message) bool {

@@ -14,30 +14,30 @@ import (
 	"github.com/goeventstore/eventstore/internal/protocol/streammeta"
 )
 
-// parked is what one side has of the stream with the parked messages of a group.
+// parked is the state of a group's stream of parked messages, in either the source or the target.
 type parked struct {
 	streamcopy.State
 
-	messages []*message // those that a replay would deliver
-	changes  int        // counts the changes of the messages and the metadata
+	messages []*message // the messages that a replay would deliver
+	changes  int        // incremented whenever the messages or the metadata change
 }
 
-// message is a parked message, which is a link.
+// message is a parked message. Servers store it as a link to the original event.
 type message struct {
 	eventstore.EventData
 
 	number  int64
 	created time.Time
-	raw     *rawLink // for a link into the stream of a projection
+	raw     *rawLink // set if the message points into a projection's stream
 }
 
-// rawLink is a link into the stream of a projection, where the target has other numbers. A group parks such links if it does
-// not resolve them.
+// rawLink is a parked message's pointer into a projection's stream. It needs translation, because that stream has
+// different event numbers on the target. Groups that do not resolve links park such messages.
 type rawLink struct {
 	stream string
 	number int64
-	to     *ParkedLink // nil if it is not known
-	copied []byte      // the data of the message in the sink, or nil if they are not known yet
+	to     *ParkedLink // the projection's link that the message points to, or nil if unknown
+	copied []byte      // the message's data for the target, or nil until it has been translated
 }
 
 // ParkedLink is the projection's link that a parked message points to. It is empty if the source no longer has the
@@ -49,15 +49,17 @@ type ParkedLink struct {
 
 func newParked() *parked { return &parked{State: streamcopy.NoStream} }
 
-// add records the next event of the stream or of its metadata.
+// add applies the next event of the parked stream or of its metadata stream.
 func (k *parked) add(e *eventstore.Event, isMetadata bool) {
 	k.changes++
 	if !isMetadata && !streamcopy.IsTombstone(e) {
-		k.messages = k.messages[:k.find(e.Number)] // $all can have the rest of a cut append
+		// Drop any messages from this number on. They were left in $all by an interrupted append.
+		k.messages = k.messages[:k.find(e.Number)]
 		if e.Type != scope.FillerType {
 			k.messages = append(k.messages, newMessage(e))
 		}
 	}
+
 	k.Apply(e, isMetadata)
 	k.hide(k.FirstByRules())
 }
@@ -73,12 +75,12 @@ func newMessage(e *eventstore.Event) *message {
 	return m
 }
 
-// find returns how many messages are before a number.
+// find returns the index of the first message whose event number is at least number, or the message count if none is.
 func (k *parked) find(number int64) int {
 	return sort.Search(len(k.messages), func(i int) bool { return k.messages[i].number >= number })
 }
 
-// hide drops the messages before a number.
+// hide drops the messages whose event numbers are below number.
 func (k *parked) hide(number int64) {
 	if n := k.find(number); n > 0 {
 		clear(k.messages[:n])
@@ -98,7 +100,7 @@ func (k *parked) expire() {
 	}
 }
 
-// firstNumber returns the number of the first message, or of the next one if there is none.
+// firstNumber returns the event number of the first message, or the stream's next event number if it has no messages.
 func (k *parked) firstNumber() int64 {
 	if len(k.messages) > 0 {
 		return k.messages[0].number
@@ -106,7 +108,7 @@ func (k *parked) firstNumber() int64 {
 	return k.Last + 1
 }
 
-// metadataBefore returns the metadata for a copy of the stream whose first message has a number.
+// metadataBefore returns the stream's metadata with $tb set to first, which hides all earlier events.
 func (k *parked) metadataBefore(first int64) []byte {
 	if streamcopy.RulesOf(k.Metadata).TruncateBefore == first {
 		return k.Metadata
@@ -114,20 +116,23 @@ func (k *parked) metadataBefore(first int64) []byte {
 	return streammeta.WithTruncateBefore(k.Metadata, first)
 }
 
-// read adds what a server has stored since the last call.
+// read fetches the metadata and messages that the server has stored in the named stream since the last call.
 func (k *parked) read(ctx context.Context, s streamcopy.Server, name string) error {
 	metadata, err := s.Last(ctx, streammeta.Prefix+name)
 	if err != nil {
 		return err
 	}
 	if e := metadata.Event; e != nil && e.Version() != k.Version {
-		k.Soft = false // the last event is the truth
+		k.Soft = false // versions may have been skipped, so only the newest metadata counts
 		k.add(e, true)
 	}
+
 	_, err = newCursor(s, name, eventstore.At(k.Last+1)).each(ctx, func(e *entry) bool {
 		k.add(e.Event, false)
 		return true
 	})
+
+	// If $tb hides events that were never read, ask the server for the last event number.
 	if truncated := streamcopy.RulesOf(k.Metadata).TruncateBefore; err == nil && !k.Soft && truncated > k.Last+1 {
 		var page eventstore.Page
 		page, err = s.Page(ctx, name, eventstore.End, 1, eventstore.Backward())

@@ -12,10 +12,10 @@ import (
 	"github.com/goeventstore/eventstore/internal/app/streamcopy/scope"
 )
 
-// nowhere is an event number that no stream has.
+// nowhere is an event number that no stream reaches. A copied message points to it if its original link is gone.
 const nowhere = math.MaxInt32 - 1
 
-// rawLinks returns the links into streams of projections that the groups have parked, and that lack something.
+// rawLinks returns the parked links into projection streams for which lacks returns true. It skips failed groups.
 func (p *plan) rawLinks(lacks func(*rawLink) bool) (links []*rawLink) {
 	for _, g := range p.groups {
 		if g.err != nil || g.parked == nil {
@@ -30,7 +30,7 @@ func (p *plan) rawLinks(lacks func(*rawLink) bool) (links []*rawLink) {
 	return links
 }
 
-// readLinks reads what the parked links into streams of projections point to.
+// readLinks fetches the projection links that parked messages point to, so that they can be found on the target.
 func (f *serverSource) readLinks(ctx context.Context, p *plan) error {
 	links := p.rawLinks(func(l *rawLink) bool { return l.to == nil })
 	return streamcopy.EachIndex(ctx, len(links), func(ctx context.Context, i int) error {
@@ -39,6 +39,7 @@ func (f *serverSource) readLinks(ctx context.Context, p *plan) error {
 		if err != nil {
 			return fmt.Errorf("read parked event %d@%s: %w", l.number, l.stream, err)
 		}
+
 		l.to = new(ParkedLink)
 		if len(page.Events) > 0 {
 			if e := page.Events[0].Event; e.Number == l.number && e.Type == streamcopy.LinkType {
@@ -49,21 +50,23 @@ func (f *serverSource) readLinks(ctx context.Context, p *plan) error {
 	})
 }
 
-// findLinks finds the links of the server for the same events as some links of one stream in the source. If it has none,
-// a parked message points to the event itself, as it does for a group that resolves links.
+// findLinks translates parked messages that point into one projection's stream. Each message is redirected to the
+// target's link for the same event.
 func (t *serverSink) findLinks(ctx context.Context, p *plan, stream string, links []*rawLink) error {
 	refs := newRefTracker(&p.Select)
 	refOf := func(l *rawLink) eventRef {
 		return refs.refOfLink(streamcopy.LinkType, []byte(l.to.Data), []byte(l.to.Metadata))
 	}
+
 	wanted := make(map[eventRef][]*rawLink)
 	for _, l := range links {
 		ref := refOf(l)
-		replayable := p.copies(ref) || ref.isOptional() // a hidden event is not
+		replayable := p.copies(ref) || ref.isOptional() // an event hidden by metadata cannot be replayed
 		if l.copied == nil && replayable {
 			wanted[ref] = append(wanted[ref], l)
 		}
 	}
+
 	slices.SortFunc(links, func(a, b *rawLink) int { return cmp.Compare(a.number, b.number) })
 	target := newCursor(t.Server, stream, eventstore.Start)
 	atEnd := false
@@ -73,6 +76,7 @@ func (t *serverSink) findLinks(ctx context.Context, p *plan, stream string, link
 			if x := t.translators[stream]; x != nil {
 				target.skipTo(x.pairs[x.pairBefore(eventstore.At(l.number))].target.checkpoint)
 			}
+
 			var err error
 			atEnd, err = target.each(ctx, func(e *entry) bool {
 				found := refs.refOfLink(e.Event.Type, e.Event.Data, e.Event.Metadata)
@@ -86,6 +90,7 @@ func (t *serverSink) findLinks(ctx context.Context, p *plan, stream string, link
 				return err
 			}
 		}
+
 		switch {
 		case l.copied != nil:
 		case p.copies(ref) && scope.Renumbered(stream) && stream != metadataLinks && t.Projections[projectionOf(stream)] != streamcopy.Stopped && !p.CategoriesDiffer():
@@ -93,13 +98,14 @@ func (t *serverSink) findLinks(ctx context.Context, p *plan, stream string, link
 		case l.to.Data == "":
 			l.copied = fmt.Appendf(nil, "%d@%s", nowhere, stream)
 		default:
+			// The target has no such link, so point to the event itself, as a group that resolves links does.
 			l.copied = []byte(l.to.Data)
 		}
 	}
 	return nil
 }
 
-// copy returns the message for the sink.
+// copy returns the message as it should be written to the target, with its link translated if necessary.
 func (m *message) copy() eventstore.EventData {
 	e := m.EventData
 	if m.raw != nil && m.raw.copied != nil {

@@ -15,15 +15,17 @@ import (
 	"github.com/goeventstore/eventstore/internal/protocol/streammeta"
 )
 
-// common returns how many of the last messages of a copy are the first ones of the source.
+// common returns how many messages are already copied: the length of the suffix of copied that is a prefix of source.
 func common(copied, source []*message) int {
 	if len(source) == 0 {
 		return 0
 	}
+
 	i := slices.IndexFunc(copied, func(m *message) bool { return m.ID == source[0].ID })
 	if i < 0 || len(copied)-i > len(source) {
 		return 0
 	}
+
 	for j, m := range copied[i:] {
 		if want := source[j].copy(); m.ID != want.ID || !bytes.Equal(m.Data, want.Data) {
 			return 0
@@ -32,8 +34,8 @@ func common(copied, source []*message) int {
 	return len(copied) - i
 }
 
-// storeParked gives the copy of a group the parked messages of the source. It hides the others, as a replay does. The messages
-// keep their numbers unless the server has used those already.
+// storeParked makes a group's parked messages on the target match the source's. It hides any other messages by
+// truncating the stream, as a replay does.
 func (t *serverSink) storeParked(ctx context.Context, p *plan, c *groupCopy, source *parked) error {
 	if source == nil {
 		source = newParked()
@@ -41,6 +43,7 @@ func (t *serverSink) storeParked(ctx context.Context, p *plan, c *groupCopy, sou
 	if c.stored == source && c.changes == [2]int{source.changes, c.parked.changes} {
 		return nil
 	}
+
 	name, to := admin.ParkedStream(c.stream, c.name), c.parked
 	kept := common(to.messages, source.messages)
 	lacking := source.messages[kept:]
@@ -49,11 +52,14 @@ func (t *serverSink) storeParked(ctx context.Context, p *plan, c *groupCopy, sou
 			return err
 		}
 	}
+
+	// The messages keep their event numbers, unless the target has already used those numbers.
 	first := max(to.Last+1, source.firstNumber())
 	if kept > 0 {
 		first = to.messages[len(to.messages)-kept].number
 	}
 	metadata := source.metadataBefore(first)
+
 	unused := len(source.messages)+len(to.messages) == 0 && (source.Soft || to.Soft || streamcopy.SameRules(metadata, to.Metadata) && first == to.Last+1)
 	if !unused && (len(lacking) > 0 || first > to.Last+1 || !streammeta.Same(metadata, to.Metadata)) {
 		c.record.FirstParked, c.record.LastParked = first, max(first-1, to.Last)+int64(len(lacking))
@@ -66,6 +72,7 @@ func (t *serverSink) storeParked(ctx context.Context, p *plan, c *groupCopy, sou
 		if err := t.writeParked(ctx, p, name, to, first, metadata, lacking); err != nil {
 			return err
 		}
+
 		source.expire()
 		if len(to.messages) != len(source.messages) || common(to.messages, source.messages) != len(source.messages) {
 			if streamcopy.RulesOf(metadata).MaxAge == 0 {
@@ -73,11 +80,13 @@ func (t *serverSink) storeParked(ctx context.Context, p *plan, c *groupCopy, sou
 			}
 		}
 	}
+
 	c.stored, c.changes = source, [2]int{source.changes, to.changes}
 	return nil
 }
 
-// findLast finds the last number of a stream that shows no event. Not every server tells it, so findLast appends a filler.
+// findLast learns the last event number of a stream whose events are all hidden. Not every server reports that number,
+// so it appends a filler event and uses the filler's number.
 func (t *serverSink) findLast(ctx context.Context, name string, to *parked) error {
 	filler := eventstore.EventData{ID: uuid.New(), Type: scope.FillerType}
 	written, err := t.AppendOne(ctx, name, eventstore.Any, filler)
@@ -87,7 +96,8 @@ func (t *serverSink) findLast(ctx context.Context, name string, to *parked) erro
 	return err
 }
 
-// writeParked writes the metadata, the fillers before first, and then some messages. It reads them back into to.
+// writeParked writes a parked stream on the target: its metadata, filler events up to the number first, and then the
+// messages. Afterwards it reads the stream back to update to.
 func (t *serverSink) writeParked(ctx context.Context, p *plan, name string, to *parked, first int64, metadata []byte, messages []*message) error {
 	events := make([]eventstore.EventData, len(messages))
 	for i, m := range messages {
@@ -96,6 +106,7 @@ func (t *serverSink) writeParked(ctx context.Context, p *plan, name string, to *
 	if err := t.WriteStream(ctx, p.Progress, name, to.State, metadata, first, events); err != nil {
 		return err
 	}
+
 	to.Last = max(to.Last, first-1)
 	return to.read(ctx, t.Server, name)
 }

@@ -23,14 +23,15 @@ type Job struct {
 	Groups bool         // copy the groups on the selected streams too, with their parked messages
 }
 
-// plan is the state of a run. The sources and sinks of this package keep it, and ignore the part of it that their methods get.
+// plan is the state of one run, including its groups. The sources and sinks of this package store the plan, because
+// their methods receive only the embedded streamcopy.Plan.
 type plan struct {
 	*streamcopy.Plan
 
 	toHTTP       *admin.Admin
 	copiesGroups bool
 	groups       []*group
-	names        nameIndex // of their handled events
+	names        nameIndex // the stream names that the groups of an export file share
 }
 
 // Run is [streamcopy.Plan.Run] with groups.
