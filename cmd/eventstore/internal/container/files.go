@@ -11,12 +11,12 @@ import (
 	"strings"
 )
 
-// dataFolders lists the data directories of the vendor's images, newest first. Our Dockerfile creates both.
-var dataFolders = []string{"var/lib/kurrentdb", "var/lib/eventstore"}
+// dataDirs lists the data directories of the vendor's images, newest first. Our Dockerfile creates both.
+var dataDirs = []string{"var/lib/kurrentdb", "var/lib/eventstore"}
 
-// storage adds the --db flag, which selects the data directory. A real server stores events on disk unless MEM_DB is
+// addStorage adds the --db flag, which selects the data directory. A real server stores events on disk unless MEM_DB is
 // true, so we do too. They then survive a restart of the container even without a volume.
-func (t *translation) storage() {
+func (t *translation) addStorage() {
 	db, hasDB := t.get("DB")
 	if t.boolean("MEM_DB", false) {
 
@@ -34,18 +34,18 @@ func (t *translation) storage() {
 	}
 
 	_, onDisk := t.get("MEM_DB")
-	_, missing := fs.Stat(t.Root, dataFolders[0]) // the directory is missing when running outside the image
-	if _, cluster := t.serve["--cluster"]; onDisk || missing == nil && !cluster {
-		t.useFolder(dataFolders[0])
+	_, statErr := fs.Stat(t.Root, dataDirs[0]) // the directory is missing when running outside the image
+	if _, cluster := t.serve["--cluster"]; onDisk || statErr == nil && !cluster {
+		t.useDir(dataDirs[0])
 	}
 }
 
 // useVolume points --db at a data directory that is on a mounted volume, and reports whether it found one.
 func (t *translation) useVolume() bool {
 	mounts, _ := fs.ReadFile(t.Root, "proc/self/mountinfo") // every Linux container has this file
-	mounted := slices.DeleteFunc(slices.Clone(dataFolders), func(folder string) bool {
+	mounted := slices.DeleteFunc(slices.Clone(dataDirs), func(dir string) bool {
 		for line := range strings.Lines(string(mounts)) {
-			if fields := strings.Fields(line); len(fields) > 4 && strings.HasPrefix("/"+folder+"/", fields[4]+"/") {
+			if fields := strings.Fields(line); len(fields) > 4 && strings.HasPrefix("/"+dir+"/", fields[4]+"/") {
 				return false
 			}
 		}
@@ -56,14 +56,14 @@ func (t *translation) useVolume() bool {
 	}
 
 	// If both directories are on volumes, prefer the directory that already contains a database.
-	used := slices.IndexFunc(mounted, func(folder string) bool {
-		return exists(t.Root, folder+"/"+ownLog) || exists(t.Root, folder+"/"+realLog)
+	used := slices.IndexFunc(mounted, func(dir string) bool {
+		return exists(t.Root, dir+"/"+ownLog) || exists(t.Root, dir+"/"+realLog)
 	})
-	t.useFolder(mounted[max(used, 0)])
+	t.useDir(mounted[max(used, 0)])
 	return true
 }
 
-func (t *translation) useFolder(folder string) { t.add("--db", filepath.Join(t.RootPath, folder)) }
+func (t *translation) useDir(dir string) { t.add("--db", filepath.Join(t.RootPath, dir)) }
 
 // These file names reveal whether a data directory was used by this server or by a real server.
 const (
@@ -78,17 +78,17 @@ func exists(files fs.FS, name string) bool {
 
 // CheckData returns an error if a directory contains only the database of a real server, because the embedded server
 // cannot read it and would start empty.
-func CheckData(folder fs.FS, path string) error {
-	if exists(folder, realLog) && !exists(folder, ownLog) {
+func CheckData(dir fs.FS, path string) error {
+	if exists(dir, realLog) && !exists(dir, ownLog) {
 		return fmt.Errorf("%s contains the database of a real server, which this server cannot read: mount an empty volume, "+
 			"and move the events with eventstore copy if you need them", path)
 	}
 	return nil
 }
 
-// refuseFiles reports an error for each configuration file that a real server would read, unless it only sets up
+// rejectConfigFiles reports an error for each configuration file that a real server would read, unless it only sets up
 // logging. The image contains no such files, so the user must have mounted them.
-func (t *translation) refuseFiles() {
+func (t *translation) rejectConfigFiles() {
 	for _, name := range []string{"kurrentdb", "eventstore"} {
 		for _, pattern := range []string{"*.conf", "config/*.json"} {
 			found, _ := fs.Glob(t.Root, "etc/"+name+"/"+pattern) // the patterns are valid

@@ -91,8 +91,8 @@ func (f flag) key() string {
 // "--certificate-password secret" was passed as a single argument.
 var plainName = regexp.MustCompile(`^(?i:-*(?:kurrentdb|eventstore):)?[\w-]*`)
 
-// unknownName returns the setting's name for use in a message, without any part that could be a secret value.
-func (s setting) unknownName() string {
+// printableName returns the setting's name for use in a message, without any part that could be a secret value.
+func (s setting) printableName() string {
 	if plain := plainName.FindString(s.name); plain != s.name {
 		return plain + "..."
 	}

@@ -6,10 +6,10 @@ import "strings"
 type effect int
 
 const (
-	supported       effect = iota
-	ignored                // the setting changes nothing that a test can rely on
-	refused                // the server does not start, unless the setting has an accepted value
-	refusedIfSecure        // ignored with INSECURE=true, as on a real server, and otherwise refused
+	supported        effect = iota
+	ignored                 // the setting changes nothing that a test can rely on
+	rejected                // the server does not start, unless the setting has an accepted value
+	rejectedIfSecure        // ignored with INSECURE=true, as on a real server, and otherwise rejected
 )
 
 // A row lists settings that the image treats the same way.
@@ -52,30 +52,30 @@ var table = []row{
 		CERTIFICATE_RESERVED_NODE_COMMON_NAME DISABLE_CLIENT_AUTH_EKU_VALIDATION`},
 	// Settings for the web UI and HTTP caching.
 	{effect: ignored, names: `DISABLE_ADMIN_UI ADMIN_ON_EXT DISABLE_HTTP_CACHING EXT_HTTP_PREFIXES ADD_INTERFACE_PREFIXES`},
-	{effect: refused, names: `CONNECTORS__ENABLED SCHEMA_REGISTRY__ENABLED`, accepted: "false", advice: noFeature},
+	{effect: rejected, names: `CONNECTORS__ENABLED SCHEMA_REGISTRY__ENABLED`, accepted: "false", advice: noFeature},
 	// Settings for features that this server lacks. They can be ignored, because calls to those features fail.
 	{effect: ignored, names: `PROJECTION_THREADS PROJECTIONS_QUERY_EXPIRY FAULT_OUT_OF_ORDER_PROJECTIONS PROJECTION_COMPILATION_TIMEOUT
 		PROJECTION_EXECUTION_TIMEOUT MAX_PROJECTION_STATE_SIZE MAX_PARTITION_STATE_CACHE_SIZE CONNECTORS__* AUTO_SCAVENGE__* LICENSING__*`},
 
-	{effect: refused, names: `CLUSTER_SIZE`, accepted: "1", advice: "containers cannot form a cluster; run one container with --cluster 3 instead"},
-	{effect: refused, names: `CONFIG`, advice: noFiles},
-	{effect: refused, names: `HELP VERSION WHAT_IF REMOVE_DEV_CERTS`, accepted: "false", advice: "remove it, and use --help to list the flags of this server"},
-	{effect: refused, names: `READ_ONLY_REPLICA ARCHIVER ARCHIVE__ENABLED ENCRYPTION_AT_REST__ENABLED UNSAFE_IGNORE_HARD_DELETE ENABLE_UNIX_SOCKET
+	{effect: rejected, names: `CLUSTER_SIZE`, accepted: "1", advice: "containers cannot form a cluster; run one container with --cluster 3 instead"},
+	{effect: rejected, names: `CONFIG`, advice: noFiles},
+	{effect: rejected, names: `HELP VERSION WHAT_IF REMOVE_DEV_CERTS`, accepted: "false", advice: "remove it, and use --help to list the flags of this server"},
+	{effect: rejected, names: `READ_ONLY_REPLICA ARCHIVER ARCHIVE__ENABLED ENCRYPTION_AT_REST__ENABLED UNSAFE_IGNORE_HARD_DELETE ENABLE_UNIX_SOCKET
 		DISABLE_GOSSIP_ON_HTTP DISABLE_STATS_ON_HTTP DISABLE_INSECURE_TCP`, accepted: "false", advice: noFeature},
-	{effect: refused, names: `GOSSIP_ON_EXT STATS_ON_EXT SECONDARY_INDEXING__ENABLED`, accepted: "true", advice: noFeature},
-	{effect: refused, names: `EXT_SECURE_TCP_PORT EXT_SECURE_TCP_PORT_ADVERTISE_AS`, accepted: "0", advice: "use the flags --secure, --tls-cert and --tls-key instead"},
-	{effect: refused, names: `DB_LOG_FORMAT`, accepted: "V2", advice: noFeature},
-	{effect: refused, names: `TRANSFORM`, accepted: "identity", advice: noFeature},
-	{effect: refused, names: `STATS_STORAGE`, accepted: "File None", advice: noFeature},
+	{effect: rejected, names: `GOSSIP_ON_EXT STATS_ON_EXT SECONDARY_INDEXING__ENABLED`, accepted: "true", advice: noFeature},
+	{effect: rejected, names: `EXT_SECURE_TCP_PORT EXT_SECURE_TCP_PORT_ADVERTISE_AS`, accepted: "0", advice: "use the flags --secure, --tls-cert and --tls-key instead"},
+	{effect: rejected, names: `DB_LOG_FORMAT`, accepted: "V2", advice: noFeature},
+	{effect: rejected, names: `TRANSFORM`, accepted: "identity", advice: noFeature},
+	{effect: rejected, names: `STATS_STORAGE`, accepted: "File None", advice: noFeature},
 
-	{effect: refusedIfSecure, names: `DEFAULT_ADMIN_PASSWORD DEFAULT_OPS_PASSWORD`, accepted: "changeit", advice: "remove it, and change the password with eventstore users password"},
-	{effect: refusedIfSecure, names: `CERTIFICATE_PASSWORD CERTIFICATE_PRIVATE_KEY_PASSWORD CERTIFICATE_STORE_LOCATION CERTIFICATE_STORE_NAME
+	{effect: rejectedIfSecure, names: `DEFAULT_ADMIN_PASSWORD DEFAULT_OPS_PASSWORD`, accepted: "changeit", advice: "remove it, and change the password with eventstore users password"},
+	{effect: rejectedIfSecure, names: `CERTIFICATE_PASSWORD CERTIFICATE_PRIVATE_KEY_PASSWORD CERTIFICATE_STORE_LOCATION CERTIFICATE_STORE_NAME
 		CERTIFICATE_SUBJECT_NAME CERTIFICATE_THUMBPRINT`, advice: usePEM},
-	{effect: refusedIfSecure, names: `AUTHENTICATION_TYPE AUTHORIZATION_TYPE`, accepted: "internal", advice: noFeature},
-	{effect: refusedIfSecure, names: `AUTHORIZATION__DEFAULT_POLICY_TYPE`, accepted: "acl", advice: noFeature},
-	{effect: refusedIfSecure, names: `AUTHENTICATION_CONFIG AUTHORIZATION_CONFIG`, advice: noFeature},
-	{effect: refusedIfSecure, names: `ENABLE_TRUSTED_AUTH USER_CERTIFICATES__ENABLED DISABLE_EXTERNAL_TCP_TLS DISABLE_FIRST_LEVEL_HTTP_AUTHORIZATION`, accepted: "false", advice: noFeature},
-	{effect: refusedIfSecure, names: `OVERRIDE_ANONYMOUS_ENDPOINT_ACCESS_FOR_GOSSIP`, accepted: "true", advice: noFeature},
+	{effect: rejectedIfSecure, names: `AUTHENTICATION_TYPE AUTHORIZATION_TYPE`, accepted: "internal", advice: noFeature},
+	{effect: rejectedIfSecure, names: `AUTHORIZATION__DEFAULT_POLICY_TYPE`, accepted: "acl", advice: noFeature},
+	{effect: rejectedIfSecure, names: `AUTHENTICATION_CONFIG AUTHORIZATION_CONFIG`, advice: noFeature},
+	{effect: rejectedIfSecure, names: `ENABLE_TRUSTED_AUTH USER_CERTIFICATES__ENABLED DISABLE_EXTERNAL_TCP_TLS DISABLE_FIRST_LEVEL_HTTP_AUTHORIZATION`, accepted: "false", advice: noFeature},
+	{effect: rejectedIfSecure, names: `OVERRIDE_ANONYMOUS_ENDPOINT_ACCESS_FOR_GOSSIP`, accepted: "true", advice: noFeature},
 }
 
 // These settings have several alternative names. The first name that is set wins, as on a real server.

@@ -49,7 +49,7 @@ func Translate(in *Input) (Result, error) {
 	t := &translation{Input: in, settings: readVariables(in.Environ), serve: make(map[string]string)}
 	t.Flags = slices.Clone(in.Defaults)
 
-	t.refuseFiles()
+	t.rejectConfigFiles()
 	own, vendor := t.splitArgs()
 	if vendor {
 		t.translate()
@@ -117,14 +117,14 @@ func (t *translation) translate() {
 	insecure := t.boolean("INSECURE", false)
 	t.checkTable(insecure)
 	if !insecure {
-		t.security()
+		t.addSecurity()
 	}
 
-	t.addresses()
-	t.advertise()
-	t.features()
-	t.appendSize()
-	t.storage()
+	t.addAddresses()
+	t.addAdvertised()
+	t.addFeatures()
+	t.addAppendLimits()
+	t.addStorage()
 }
 
 func (t *translation) add(flag string, value any) {
@@ -146,12 +146,12 @@ func (t *translation) checkTable(insecure bool) {
 
 		switch {
 		case r == nil && !allowUnknown:
-			t.fail("%s is not a known setting: correct or remove it, or set KURRENTDB_ALLOW_UNKNOWN_OPTIONS=true", s.unknownName())
+			t.fail("%s is not a known setting: correct or remove it, or set KURRENTDB_ALLOW_UNKNOWN_OPTIONS=true", s.printableName())
 		case r == nil:
-			t.Ignored = append(t.Ignored, s.unknownName())
+			t.Ignored = append(t.Ignored, s.printableName())
 		case r.effect == supported, slices.ContainsFunc(strings.Fields(r.accepted), isValue):
-		case r.effect == ignored, r.effect == refusedIfSecure && insecure:
-			t.Ignored = append(t.Ignored, s.unknownName())
+		case r.effect == ignored, r.effect == rejectedIfSecure && insecure:
+			t.Ignored = append(t.Ignored, s.printableName())
 		case r.accepted == "" || strings.HasSuffix(key, "password"):
 			t.fail("%s is not supported: %s", s.name, r.advice)
 		default:
@@ -160,8 +160,8 @@ func (t *translation) checkTable(insecure bool) {
 	}
 }
 
-// security enables authorization and TLS, which a real server requires unless INSECURE is true.
-func (t *translation) security() {
+// addSecurity enables authorization and TLS, which a real server requires unless INSECURE is true.
+func (t *translation) addSecurity() {
 	t.add("--no-auth", false)
 	for _, name := range []string{"ALLOW_ANONYMOUS_STREAM_ACCESS", "ALLOW_ANONYMOUS_ENDPOINT_ACCESS"} {
 		if allowed := !t.dialect.NoAnonymous; t.boolean(name, allowed) != allowed {
@@ -189,8 +189,8 @@ func (t *translation) security() {
 	}
 }
 
-// addresses adds the flags for the HTTP and TCP addresses that the server listens on.
-func (t *translation) addresses() {
+// addAddresses adds the flags for the HTTP and TCP addresses that the server listens on.
+func (t *translation) addAddresses() {
 	ip, hasIP := t.get(nodeIP)
 	if ip.value = strings.TrimSpace(ip.value); hasIP && net.ParseIP(ip.value) == nil {
 		t.fail("%s must be an IP address, got %q", ip.name, ip.value)
@@ -212,8 +212,8 @@ func (t *translation) addresses() {
 	}
 }
 
-// advertise adds the flags for the host and ports that the server announces to clients in gossip.
-func (t *translation) advertise() {
+// addAdvertised adds the flags for the host and ports that the server announces to clients in gossip.
+func (t *translation) addAdvertised() {
 	host, _, _ := net.SplitHostPort(t.serve["--http"])
 	if ip, ok := t.get(nodeIP); ok {
 		host = strings.TrimSpace(ip.value)
@@ -236,8 +236,8 @@ func (t *translation) advertise() {
 	port("--advertise-tcp-port", advertisedTCPPort)
 }
 
-// features adds the flags that enable system projections and access to streams over HTTP.
-func (t *translation) features() {
+// addFeatures adds the flags that enable system projections and access to streams over HTTP.
+func (t *translation) addFeatures() {
 	dev, run := t.boolean("DEV", false), t.before20() // the vendor's old images run all projections by default
 	if s, ok := t.get("RUN_PROJECTIONS"); ok {
 		kind := slices.Index([]string{"none", "0", "system", "1", "all", "2"}, strings.ToLower(strings.TrimSpace(s.value)))
@@ -257,8 +257,9 @@ func (t *translation) features() {
 	}
 }
 
-// appendSize adds the flags that limit the size of an append. The server checks their maximums, which vary by dialect.
-func (t *translation) appendSize() {
+// addAppendLimits adds the flags that limit the size of an append. The server checks their maximums, which vary by
+// dialect.
+func (t *translation) addAppendLimits() {
 	if size, ok := t.number("MAX_APPEND_SIZE", 1, math.MaxInt32); ok {
 		t.add("--max-append-size", size)
 	}

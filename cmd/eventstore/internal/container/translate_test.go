@@ -103,7 +103,7 @@ func TestSettingsBecomeFlags(t *testing.T) {
 		"two volumes":        {start: start{env: insecure, mounts: "/var/lib/eventstore /var/lib/kurrentdb"}},
 		"volume with events": {start: start{env: insecure, mounts: "/var/lib", files: "var/lib/eventstore/eventstore.db"}, want: "--db=/var/lib/eventstore"},
 		"cluster":            {start: start{env: insecure, args: "--cluster 3"}, want: "--cluster=3 --db="},
-		// serve refuses these two
+		// serve rejects these two
 		"cluster on disk":     {start: start{env: insecure + "KURRENTDB_MEM_DB=false", args: "--cluster 3"}, want: "--cluster=3"},
 		"cluster on a volume": {start: start{env: insecure, args: "--cluster 3", mounts: "/var/lib/kurrentdb"}, want: "--cluster=3"},
 
@@ -202,13 +202,13 @@ func TestOnlyFilesAboutTheLogAreIgnored(t *testing.T) {
 	}
 }
 
-func TestTheDataOfARealServerAreNotMistakenForAnEmptyFolder(t *testing.T) {
+func TestTheDataOfARealServerAreNotMistakenForAnEmptyDirectory(t *testing.T) {
 	require.ErrorContains(t, CheckData(fstest.MapFS{realLog: {}}, "/data"), "/data contains the database of a real server")
 	require.NoError(t, CheckData(fstest.MapFS{realLog: {}, ownLog: {}}, "/data"))
 	require.NoError(t, CheckData(fstest.MapFS{}, "/data"))
 }
 
-// A supported setting must be read by Translate. Most of them show that by refusing a wrong value.
+// A supported setting must be read by Translate. Most of them show that by rejecting a wrong value.
 func TestEachSupportedSettingHasAnEffect(t *testing.T) {
 	const others = "EVENTSTORE_CERTIFICATE_FILE=/c EVENTSTORE_CERTIFICATE_PRIVATE_KEY_FILE=/k"
 	without, err := start{env: others}.translate()
@@ -224,7 +224,7 @@ func TestEachSupportedSettingHasAnEffect(t *testing.T) {
 	}
 }
 
-// The program prints the names that it ignores or refuses, but only the manual lists those that it supports.
+// The program prints the names that it ignores or rejects, but only the manual lists those that it supports.
 func TestTheManualHasTheSupportedSettings(t *testing.T) {
 	page, err := os.ReadFile("../../../../docs/programs/container.md")
 	require.NoError(t, err)

@@ -23,8 +23,8 @@ func (s side) define(projection, query string, enabled bool) {
 	s.Put("$projections-"+projection, "$ProjectionUpdated", fmt.Sprintf(`{"query":%q,"enabled":%v}`, query, enabled))
 }
 
-// requireRefused checks that a dry run and a run refuse for a reason, and store nothing.
-func requireRefused(t *testing.T, to side, newJob func() transfer.Job, reason string) {
+// requireRejected checks that a dry run and a run are rejected for a reason, and store nothing.
+func requireRejected(t *testing.T, to side, newJob func() transfer.Job, reason string) {
 	t.Helper()
 	before := to.Position()
 	for _, dry := range []bool{true, false} {
@@ -82,7 +82,7 @@ func TestACopyThatWouldBeMoreReadableStops(t *testing.T) {
 				from.Add("a-1")
 				synctest.Wait() // for the projections
 				c.open(to, from)
-				requireRefused(t, to, func() transfer.Job { return ways(t, to, from) }, reason)
+				requireRejected(t, to, func() transfer.Job { return ways(t, to, from) }, reason)
 				accepting := ways(t, to, from)
 				accepting.DryRun = true
 				require.Contains(t, notes(run(t, accepting)), reason)
@@ -121,7 +121,7 @@ func TestLinksThatOnlyTheSourceProtectsStopTheCopy(t *testing.T) {
 					return j
 				}
 				if c.reason != "" {
-					requireRefused(t, to, withHTTP, c.reason)
+					requireRejected(t, to, withHTTP, c.reason)
 				}
 				require.Equal(t, c.reason != "", strings.Contains(notes(run(t, withHTTP())), "expose protected data"))
 				require.Equal(t, c.reason != "", reads(to) && !before)
@@ -135,7 +135,7 @@ func TestACopyOfACategoryChecksTheDefaultsToo(t *testing.T) {
 		from.Add("a-1")
 		from.Put("$settings", "$settings", staffReads)
 		for reason, user := range map[string]eventstore.CallOption{"let role": nil, "not allowed to read those of the target": to.AddUser("app")} {
-			requireRefused(t, to, func() transfer.Job {
+			requireRejected(t, to, func() transfer.Job {
 				j := job(to, from)
 				j.To, j.Select.Category, j.InUse = transfer.ToServer(streamcopy.Server{Client: to.Client, Calls: user}), "a", true
 				return j
@@ -165,7 +165,7 @@ func TestATargetWithoutAuthenticationGetsOnlyPublicStreams(t *testing.T) {
 		from.Add("a-1")
 		require.NotContains(t, notes(directly(t, to, from)), "expose protected data")
 		from.PutMetadata("a-2", `{"$acl":{"$r":"hr"}}`)
-		requireRefused(t, to, func() transfer.Job { return job(to, from) }, `runs without authentication, so everyone could read "a-2"`)
+		requireRejected(t, to, func() transfer.Job { return job(to, from) }, `runs without authentication, so everyone could read "a-2"`)
 		openSource.PutMetadata("b-1", `{"$acl":{"$r":"hr"}}`)
 		require.NotContains(t, notes(directly(t, to, openSource)), "expose protected data")
 	})
@@ -190,7 +190,7 @@ func TestTheAccessListOfAProjectedStreamIsCopied(t *testing.T) {
 		require.Zero(t, own.Event.Number, "only the projection has written them")
 
 		to.PutMetadata("$ce-a", `{"$acl":{"$r":"bank"}}`)
-		requireRefused(t, to, func() transfer.Job { return job(to, from) }, `metadata of "$ce-a": the copy would overwrite different metadata`)
+		requireRejected(t, to, func() transfer.Job { return job(to, from) }, `metadata of "$ce-a": the copy would overwrite different metadata`)
 	})
 }
 

@@ -155,7 +155,7 @@ func Translate(ctx context.Context, to, from streamcopy.Server, selection scope.
 func translateHandled(ctx context.Context, to, from streamcopy.Server, selection *scope.Selection, stream string, handled *Handled) (Translation, error) {
 	x := newSearchFor(to, selection, stream, handled)
 	r := &x.readers[0]
-	err := x.projection.retry(ctx, projectionPatience, func() error {
+	err := x.projection.retry(ctx, projectionTimeout, func() error {
 		if err := x.readNew(ctx); err != nil {
 			return err
 		}
@@ -171,7 +171,7 @@ func translateHandled(ctx context.Context, to, from streamcopy.Server, selection
 			case errors.Is(err, eventstore.ErrStreamDeleted):
 				return nil
 			case err == nil && len(page.Events) > 0 && page.Events[0].Event.Number == ref.number:
-				return behind(stream, ref)
+				return behindError(stream, ref)
 			}
 			return err
 		})

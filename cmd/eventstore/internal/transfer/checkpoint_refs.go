@@ -42,11 +42,11 @@ func softDeleteAfter(last int64) int64 { return last + 2 }
 // exact in programs that parse JSON numbers as floats.
 const hardDelete = 1 << 40
 
-// matters reports whether the event must be delivered to a reader of the copy.
-func (r eventRef) matters() bool { return r.kind != refNone && r.kind != refFiller }
+// mustDeliver reports whether the event must be delivered to a reader of the copy.
+func (r eventRef) mustDeliver() bool { return r.kind != refNone && r.kind != refFiller }
 
 // isOptional reports whether the target's projections might never write a link for the event.
-func (r eventRef) isOptional() bool { return r.matters() && r.kind != refEvent }
+func (r eventRef) isOptional() bool { return r.mustDeliver() && r.kind != refEvent }
 
 func (r eventRef) isHardDelete() bool { return r.kind == refDelete && r.number == hardDelete }
 

@@ -62,7 +62,7 @@ type reader struct {
 	handled *handledSet
 	result  Translation
 	stopped bool // the search has found an unhandled event after result.Checkpoint
-	final   bool // an unhandled event may be out of order, so the checkpoint must not advance any more
+	frozen  bool // an unhandled event may be out of order, so the checkpoint must not advance any more
 }
 
 func newSearch(to streamcopy.Server, selection *scope.Selection, stream string, names nameIndex) *search {
@@ -99,11 +99,11 @@ func (x *search) visit(e *entry) {
 	ref := x.seen.refOf(e)
 	x.seen.add(ref)
 
-	matters := ref.matters()
+	mustDeliver := ref.mustDeliver()
 	// If both servers have the same order, a handled link proves that the reader is past all earlier links.
 	var inOrder, provesEarlier bool
 	if p := x.plan; p != nil {
-		matters = matters && !p.isLeftover(e, ref)
+		mustDeliver = mustDeliver && !p.isLeftover(e, ref)
 		inOrder = p.keepsOrderOf(x.target.stream) && p.sourceHas(ref.stream)
 		provesEarlier = inOrder && p.copies(ref)
 	}
@@ -115,13 +115,13 @@ func (x *search) visit(e *entry) {
 		covered := indexed && known && ref.isCoveredBy(last)
 		handled := covered || (ref.linkID != "" && r.handled.links[ref.linkID])
 		switch {
-		case matters && !handled:
+		case mustDeliver && !handled:
 			r.stopped = true
-			r.final = r.final || !inOrder
-		case !r.stopped, matters && provesEarlier && !r.final:
+			r.frozen = r.frozen || !inOrder
+		case !r.stopped, mustDeliver && provesEarlier && !r.frozen:
 			r.result = Translation{Checkpoint: e.Checkpoint()}
 			r.stopped = false
-		case matters:
+		case mustDeliver:
 			r.result.Repeated++
 		}
 	}

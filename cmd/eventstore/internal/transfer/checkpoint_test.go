@@ -225,9 +225,9 @@ func TestLinksThatTheSourceHasSkippedRepeatNothing(t *testing.T) {
 		from.storeCheckpoint("$ce-a", "g", eventstore.After(2))
 		require.NotContains(t, strings.Join(move(t, to, from).Notes, "\n"), "again")
 		require.Equal(t, []string{"2@a-1"}, to.consume("$ce-a", "g"))
-		place, err := transfer.Translate(t.Context(), to.End(), from.End(), scope.Selection{}, "$ce-a", eventstore.After(2))
+		translated, err := transfer.Translate(t.Context(), to.End(), from.End(), scope.Selection{}, "$ce-a", eventstore.After(2))
 		require.NoError(t, err)
-		require.Equal(t, transfer.Translation{Checkpoint: eventstore.After(3)}, place)
+		require.Equal(t, transfer.Translation{Checkpoint: eventstore.After(3)}, translated)
 	})
 }
 
@@ -265,8 +265,8 @@ func TestASecondLinkToAnEventIsNotLost(t *testing.T) {
 	})
 }
 
-// $all shows the events of a-X as the rest of a cut append to a-1. The checkpoint is between it and the events that a-1 has.
-func TestTheRestOfACutAppendIsNotHandled(t *testing.T) {
+// $all shows the events of a-X as the rest of an interrupted append to a-1. The checkpoint is between it and the events that a-1 has.
+func TestTheRestOfAnInterruptedAppendIsNotHandled(t *testing.T) {
 	eachWay(t, func(t *testing.T, move mover) {
 		to, from := plainSide(t, "23.10").overGRPC(), plainSide(t, "23.10")
 		from.overGRPC().createGroup(eventstore.AllStreams, "g", eventstore.Start)
@@ -283,9 +283,9 @@ func TestTheRestOfACutAppendIsNotHandled(t *testing.T) {
 		move(t, to, from)
 		want := []string{"0@a-1", "1@a-1", "2@a-1"}
 		require.Equal(t, want, to.rawLog(eventstore.AllStreams, to.group(eventstore.AllStreams, "g").From))
-		place, err := transfer.Translate(t.Context(), to.End(), from.End(), scope.Selection{}, eventstore.AllStreams, at)
+		translated, err := transfer.Translate(t.Context(), to.End(), from.End(), scope.Selection{}, eventstore.AllStreams, at)
 		require.NoError(t, err)
-		require.Equal(t, want, to.rawLog(eventstore.AllStreams, place.Checkpoint))
+		require.Equal(t, want, to.rawLog(eventstore.AllStreams, translated.Checkpoint))
 	})
 }
 
@@ -333,10 +333,10 @@ func TestTranslateAroundDeletes(t *testing.T) {
 				from.Add("b-1")
 				run(t, job(to, from))
 				for i, want := range c.want {
-					place, err := transfer.Translate(t.Context(), to.End(), from.End(), scope.Selection{}, eventstore.AllStreams, at[i])
+					translated, err := transfer.Translate(t.Context(), to.End(), from.End(), scope.Selection{}, eventstore.AllStreams, at[i])
 					require.NoError(t, err)
-					require.Zero(t, place.Repeated, i)
-					require.Equal(t, want, strings.Join(to.changes(place.Checkpoint), " "), i)
+					require.Zero(t, translated.Repeated, i)
+					require.Equal(t, want, strings.Join(to.changes(translated.Checkpoint), " "), i)
 				}
 			})
 		})
@@ -355,10 +355,10 @@ func TestTranslateCountsADeleteThatComesAgain(t *testing.T) {
 			j.Select.Streams = []string{name}
 			run(t, j)
 		}
-		place, err := transfer.Translate(t.Context(), to.End(), from.End(), scope.Selection{}, eventstore.AllStreams, at)
+		translated, err := transfer.Translate(t.Context(), to.End(), from.End(), scope.Selection{}, eventstore.AllStreams, at)
 		require.NoError(t, err)
-		require.Equal(t, []string{"1@b-1", "delete a-1"}, to.changes(place.Checkpoint))
-		require.Equal(t, int64(1), place.Repeated)
+		require.Equal(t, []string{"1@b-1", "delete a-1"}, to.changes(translated.Checkpoint))
+		require.Equal(t, int64(1), translated.Repeated)
 	})
 }
 
@@ -401,10 +401,10 @@ func TestScavengedEventsOfAnEarlierCopyAreNotRepeated(t *testing.T) {
 		require.NotContains(t, strings.Join(move(t, to, from).Notes, "\n"), "again")
 		want := []string{"2@a-1", "1@soft-1", "delete hard-1"}
 		require.Equal(t, want, to.changes(to.group(eventstore.AllStreams, "g").From))
-		place, err := transfer.Translate(t.Context(), to.End(), from.End(), scope.Selection{}, eventstore.AllStreams, at)
+		translated, err := transfer.Translate(t.Context(), to.End(), from.End(), scope.Selection{}, eventstore.AllStreams, at)
 		require.NoError(t, err)
-		require.Equal(t, want, to.changes(place.Checkpoint))
-		require.Zero(t, place.Repeated)
+		require.Equal(t, want, to.changes(translated.Checkpoint))
+		require.Zero(t, translated.Repeated)
 	})
 }
 
@@ -421,7 +421,7 @@ func TestAGroupThatHasHandledAHardDeleteIsCopied(t *testing.T) {
 }
 
 // The stored checkpoint of a listener with partitions stays where it was split, so a translation would repeat events.
-func TestACheckpointThatHidesTheProgressOfAListenerIsRefused(t *testing.T) {
+func TestACheckpointThatHidesTheProgressOfAListenerIsRejected(t *testing.T) {
 	for text, want := range map[string]string{
 		"after 5 with partitions 8 epochs 3-3 (in use: do not clear)": "listener with partitions",
 		"start with partitions 2 epochs 1-1":                          "listener with partitions",

@@ -72,8 +72,8 @@ func compareCheckpoints(a, b eventstore.Checkpoint) int {
 // It returns errBehind if the target's projection has not caught up. The next call resumes where this call stopped.
 func (x *translator) addPairs(ctx context.Context, checkpoints []eventstore.Checkpoint, wholeRound bool) error {
 	ahead := slices.SortedFunc(slices.Values(checkpoints), compareCheckpoints)
-	x.source.forgetEnd()
-	x.target.forgetEnd()
+	x.source.clearEnd()
+	x.target.clearEnd()
 
 	for {
 		if err := x.advanceTarget(ctx); err != nil {
@@ -131,7 +131,7 @@ func (p *plan) isAfterRound(e *entry) bool {
 // handle marks a source event as handled, and records whether it still has to appear on the target.
 func (x *translator) handle(e *entry) {
 	ref := x.handled.refOf(e)
-	if x.from.isCut(x.plan, e, ref) {
+	if x.from.isFromInterruptedAppend(x.plan, e, ref) {
 		return
 	}
 
@@ -196,7 +196,7 @@ func (x *translator) advanceTarget(ctx context.Context) error {
 func (x *translator) passHandled(ctx context.Context, skipTo eventstore.Checkpoint) (atEnd bool, err error) {
 	return x.target.each(ctx, func(e *entry) bool {
 		ref := x.seen.refOf(e)
-		if ref.matters() && !x.handled.has(ref) && e.isAfter(skipTo) && !x.plan.isLeftover(e, ref) {
+		if ref.mustDeliver() && !x.handled.has(ref) && e.isAfter(skipTo) && !x.plan.isLeftover(e, ref) {
 			return false
 		}
 
@@ -214,7 +214,7 @@ func (x *translator) checkRequired() error {
 	for stream, number := range x.required {
 		ref := eventRef{kind: refEvent, stream: stream, number: number}
 		if x.plan.copies(ref) {
-			return behind(x.target.stream, ref)
+			return behindError(x.target.stream, ref)
 		}
 	}
 	return nil
@@ -252,7 +252,7 @@ func (x *translator) findSkipped(ctx context.Context) (cause skipCause, at event
 			cause, at = skippedBySource, e.Checkpoint()
 		case x.plan.copies(ref) && laterInSource[ref]:
 			cause = skippedByTarget
-		case ref.matters() && !x.plan.sourceHas(ref.stream):
+		case ref.mustDeliver() && !x.plan.sourceHas(ref.stream):
 			cause = orderUnknown
 		default:
 			return true
@@ -318,7 +318,7 @@ func (x *translator) translateBetween(ctx context.Context, at eventstore.Checkpo
 			return false
 		}
 		ref := refs.refOf(e)
-		if ref.matters() && !x.from.isCut(x.plan, e, ref) {
+		if ref.mustDeliver() && !x.from.isFromInterruptedAppend(x.plan, e, ref) {
 			handled[ref.mapKey()] = !e.isAfter(at)
 		}
 		return true

@@ -21,15 +21,15 @@ import (
 
 const (
 	// How long to wait for a required or an optional link, respectively, while the projections make no progress.
-	projectionPatience, optionalPatience = 10 * time.Second, 200 * time.Millisecond
+	projectionTimeout, optionalTimeout = 10 * time.Second, 200 * time.Millisecond
 	// The limits of the delay between two polls of the target.
-	mostBackoff  = 200 * time.Millisecond
-	leastBackoff = mostBackoff / 16
+	maxBackoff = 200 * time.Millisecond
+	minBackoff = maxBackoff / 16
 )
 
 var errBehind = errors.New("the target is missing an event that was already handled")
 
-func behind(stream string, ref eventRef) error {
+func behindError(stream string, ref eventRef) error {
 	return fmt.Errorf("%w: %s does not contain event %d@%s; finish the copy, let the target's projections catch up, and rerun the command",
 		errBehind, stream, ref.number, ref.stream)
 }
@@ -53,7 +53,7 @@ func (w projectionWait) retry(ctx context.Context, limit time.Duration, f func()
 
 	var firstEnd, latestEnd eventstore.Checkpoint // the first and latest observed ends of the watched stream
 	progressAt := time.Now()
-	for backoff := leastBackoff; ; backoff = min(2*backoff, mostBackoff) {
+	for backoff := minBackoff; ; backoff = min(2*backoff, maxBackoff) {
 		err := f()
 		if !errors.Is(err, errBehind) || w.stream == eventstore.AllStreams || time.Since(progressAt) > limit {
 			return err
@@ -90,7 +90,7 @@ func (w projectionWait) forOptional(ctx context.Context, missing func() bool, re
 		return nil
 	}
 
-	err := w.retry(ctx, optionalPatience, func() error {
+	err := w.retry(ctx, optionalTimeout, func() error {
 		err := read(ctx)
 		if err == nil && missing() {
 			return errBehind

@@ -26,8 +26,8 @@ const pinnedByCorrelation = string(persistent.StrategyPinnedByCorrelation)
 // tolerate keeps an error that affects only this group from stopping the run: it marks the group as failed and returns
 // nil. Any other error is returned unchanged.
 func (g *group) tolerate(err error) error {
-	var refused *eventstore.ServerError
-	if errors.Is(err, eventstore.ErrAccessDenied) || errors.Is(err, eventstore.ErrStreamDeleted) || errors.As(err, &refused) {
+	var rejection *eventstore.ServerError
+	if errors.Is(err, eventstore.ErrAccessDenied) || errors.Is(err, eventstore.ErrStreamDeleted) || errors.As(err, &rejection) {
 		g.fail(err)
 		return nil
 	}
@@ -107,14 +107,14 @@ func (t *serverSink) inspectGroups(ctx context.Context, p *plan, again bool) err
 	for _, g := range p.groups {
 		sources[t.copyOf(g.Stream, g.Name)] = g
 	}
-	open := slices.DeleteFunc(slices.Collect(maps.Values(t.copies)), func(c *groupCopy) bool { return c.inspected })
-	err = streamcopy.EachIndex(ctx, len(open), func(ctx context.Context, i int) error {
-		g := sources[open[i]]
+	pending := slices.DeleteFunc(slices.Collect(maps.Values(t.copies)), func(c *groupCopy) bool { return c.inspected })
+	err = streamcopy.EachIndex(ctx, len(pending), func(ctx context.Context, i int) error {
+		g := sources[pending[i]]
 		if g == nil {
 			// Only the target has this group. If it cannot be read, it is left in place.
 			g = new(group)
 		}
-		return g.tolerate(t.inspectGroup(ctx, open[i]))
+		return g.tolerate(t.inspectGroup(ctx, pending[i]))
 	})
 
 	for _, c := range t.leftovers(p) {
@@ -144,7 +144,7 @@ func (t *serverSink) leftovers(p *plan) (list []*groupCopy) {
 // group that an earlier run copied from the same source is deleted.
 func (t *serverSink) removes(p *plan, c *groupCopy) bool {
 	return !p.InUse && c.inspected && c.recorded && t.source != uuid.Nil && c.record.Source == t.source && !c.used(nil) &&
-		(c.group == nil || c.ours() && !c.group.Busy && (c.stream != eventstore.AllStreams || t.Client.Transport().Protocol().GroupsOnAll))
+		(c.group == nil || c.createdByCopy() && !c.group.Busy && (c.stream != eventstore.AllStreams || t.Client.Transport().Protocol().GroupsOnAll))
 }
 
 // checkGroup returns the reason why a group cannot be copied to the target, or nil.
@@ -164,11 +164,11 @@ func (t *serverSink) checkGroup(ctx context.Context, p *plan, g *group) error {
 	case what == keep:
 		p.NoteEach(noteGroupRuns, g.key())
 		return nil
-	case c.group != nil && !c.ours():
+	case c.group != nil && !c.createdByCopy():
 		p.NoteEach(noteGroupTaken, g.key())
 	}
 
-	for _, check := range []func(context.Context, *plan, *group) error{t.checkManaging, t.checkSettings, t.checkFilter, t.checkProjection} {
+	for _, check := range []func(context.Context, *plan, *group) error{t.checkPermissions, t.checkSettings, t.checkFilter, t.checkProjection} {
 		if err := check(ctx, p, g); err != nil {
 			return err
 		}
@@ -176,24 +176,24 @@ func (t *serverSink) checkGroup(ctx context.Context, p *plan, g *group) error {
 	return nil
 }
 
-// once runs a check against the target and caches its result, so that many groups can share one request.
-func (t *serverSink) once(ctx context.Context, question string, ask func(context.Context) error) error {
-	if _, asked := t.answers[question]; !asked {
+// checkOnce runs a check against the target and caches its result, so that many groups can share one request.
+func (t *serverSink) checkOnce(ctx context.Context, key string, check func(context.Context) error) error {
+	if _, cached := t.checkResults[key]; !cached {
 		ctx, cancel := context.WithTimeout(ctx, streamcopy.CallTimeout)
 		defer cancel()
-		t.answers[question] = ask(ctx)
+		t.checkResults[key] = check(ctx)
 	}
-	return t.answers[question]
+	return t.checkResults[key]
 }
 
-// checkManaging returns an error unless the user may create the group on the target and write to its streams.
-func (t *serverSink) checkManaging(ctx context.Context, _ *plan, g *group) error {
+// checkPermissions returns an error unless the user may create the group on the target and write to its streams.
+func (t *serverSink) checkPermissions(ctx context.Context, _ *plan, g *group) error {
 	stream := "eventstore-copy"
 	if g.Stream == eventstore.AllStreams {
 		stream = g.Stream
 	}
 	// Deleting a group that does not exist tests the permission without changing anything.
-	err := t.once(ctx, "manage "+stream, func(ctx context.Context) error {
+	err := t.checkOnce(ctx, "manage "+stream, func(ctx context.Context) error {
 		return groupconfig.Send(ctx, t.Client, groupconfig.Removal(stream, "eventstore-copy-"+uuid.NewString()), nil, t.CallOptions())
 	})
 
@@ -203,7 +203,7 @@ func (t *serverSink) checkManaging(ctx context.Context, _ *plan, g *group) error
 			names = append(names, parked, streammeta.Prefix+parked)
 		}
 		for i := 0; err == nil && i < len(names); i++ {
-			err = t.once(ctx, "write "+names[i], func(ctx context.Context) error { return t.Probe(ctx, names[i], streamcopy.Size{}) })
+			err = t.checkOnce(ctx, "write "+names[i], func(ctx context.Context) error { return t.Probe(ctx, names[i], streamcopy.Size{}) })
 		}
 	}
 
@@ -269,7 +269,7 @@ func (t *serverSink) checkFilter(ctx context.Context, _ *plan, g *group) error {
 		return errors.New("only a group on $all can have a filter")
 	}
 
-	return t.once(ctx, "filter "+g.Where.String(), func(ctx context.Context) error {
+	return t.checkOnce(ctx, "filter "+g.Where.String(), func(ctx context.Context) error {
 		end, err := endOf(ctx, t.Server, eventstore.AllStreams)
 		if err == nil {
 			_, err = t.Page(ctx, eventstore.AllStreams, end, 1, g.Where.Where())

@@ -21,8 +21,8 @@ import (
 type groupCopy struct {
 	stream, name string
 
-	group      *groupconfig.Group // nil if the target has no such group
-	checkpoint bool               // the target has a stored checkpoint for the group
+	group         *groupconfig.Group // nil if the target has no such group
+	hasCheckpoint bool               // the target has a stored checkpoint for the group
 	// moved is true if the checkpoint is past the group's start. With some settings, a server stores a checkpoint even
 	// though the group has made no progress.
 	moved     bool
@@ -59,8 +59,8 @@ func (t *serverSink) inspectGroup(ctx context.Context, c *groupCopy) error {
 		},
 		func(ctx context.Context) error {
 			last, err := t.Last(ctx, c.streamOf(groupconfig.CheckpointSuffix))
-			c.checkpoint, c.moved = last.Event != nil, false
-			if c.checkpoint && c.group != nil {
+			c.hasCheckpoint, c.moved = last.Event != nil, false
+			if c.hasCheckpoint && c.group != nil {
 				at, invalid := storedCheckpoint(string(last.Event.Data))
 				c.moved = invalid != nil || !at.IsStart() && !ordering.Before(at, c.group.From) || c.group.From.IsEnd()
 			}
@@ -96,8 +96,8 @@ func (t *serverSink) writeRecord(ctx context.Context, c *groupCopy) error {
 	return err
 }
 
-// ours reports whether the group on the target was created by this or an earlier copy.
-func (c *groupCopy) ours() bool {
+// createdByCopy reports whether the group on the target was created by this or an earlier copy.
+func (c *groupCopy) createdByCopy() bool {
 	return c.group != nil && slices.Contains(c.record.Starts, c.group.From.String())
 }
 
@@ -158,7 +158,7 @@ func (t *serverSink) decide(p *plan, c *groupCopy, g *group) (action, error) {
 	const remedy = "; delete the group on the target if you do not need it, or exclude its stream"
 	used := c.used(g.parked)
 	if c.group == nil {
-		if used || c.checkpoint && !c.recorded {
+		if used || c.hasCheckpoint && !c.recorded {
 			return keep, errors.New("the target has a leftover checkpoint or parked messages for a group with this name; " +
 				"delete these streams on the target")
 		}
@@ -167,14 +167,14 @@ func (t *serverSink) decide(p *plan, c *groupCopy, g *group) (action, error) {
 
 	// Find out whether an update would fail to make the group match. A server ignores a new start position once the
 	// group has a checkpoint, and a filtered group can store a checkpoint at any time.
-	fixed := c.checkpoint || c.group.Filter.String() != g.Where.String() || g.Where != nil && c.ours() ||
+	cannotUpdate := c.hasCheckpoint || c.group.Filter.String() != g.Where.String() || g.Where != nil && c.createdByCopy() ||
 		g.Strategy == pinnedByCorrelation && !t.Client.Transport().Protocol().UpdatesAnyStrategy
 	switch {
 	case p.InUse:
 		return keep, nil
-	case !used && !fixed:
+	case !used && !cannotUpdate:
 		return create, nil
-	case !used && !c.group.Busy && c.ours():
+	case !used && !c.group.Busy && c.createdByCopy():
 		return replace, nil
 	case !used && !c.group.Busy:
 		return keep, errors.New("the target has a group with this name that cannot be updated and is not known to come from an earlier copy" + remedy)

@@ -57,7 +57,7 @@ func (t *fileSink) addGroups(ctx context.Context, p *plan) error {
 						return false
 					}
 					ref := tracker.refOf(e)
-					if !from.isCut(p, e, ref) {
+					if !from.isFromInterruptedAppend(p, e, ref) {
 						tracker.add(ref)
 					}
 					return true
@@ -82,8 +82,8 @@ func (t *fileSink) addGroup(g *group, handled *Handled) error {
 
 	parts := []GroupPart{{}}
 	size := 0
-	// room returns the part to which the given strings should be added. It starts a new part if the last is full.
-	room := func(texts ...string) *GroupPart {
+	// partFor returns the part to which the given strings should be added. It starts a new part if the last is full.
+	partFor := func(texts ...string) *GroupPart {
 		need := 64
 		for _, text := range texts {
 			need += 6 * len(text) // JSON needs up to six bytes to escape one byte
@@ -100,18 +100,18 @@ func (t *fileSink) addGroup(g *group, handled *Handled) error {
 		return part
 	}
 
-	room(g.Stream, g.Name, g.Where.String())
+	partFor(g.Stream, g.Name, g.Where.String())
 	if handled != nil {
 		for name, number := range handled.Streams {
-			room(name).Handled.Streams[name] = number
+			partFor(name).Handled.Streams[name] = number
 		}
 		for id := range handled.Links {
-			room(id).Handled.Links[id] = true
+			partFor(id).Handled.Links[id] = true
 		}
 	}
 	for i := 0; g.parked != nil && i < len(g.parked.messages); i++ {
 		if m := g.parked.messages[i]; m.raw != nil && m.raw.to != nil {
-			part := room(m.raw.to.Data, m.raw.to.Metadata)
+			part := partFor(m.raw.to.Data, m.raw.to.Metadata)
 			if part.Parked == nil {
 				part.Parked = make(map[int64]*ParkedLink)
 			}
@@ -140,7 +140,7 @@ func (t *fileSink) addParked(g *group) error {
 
 	first := k.Last + 1 - int64(len(k.messages)) // the numbers of a stream in a file have no gaps
 	r := &State{Stream: groupStream(g.key(), groupconfig.ParkedSuffix), First: first, Last: k.Last, LastID: k.LastID}
-	r.MetadataBase64 = k.metadataBefore(first)
+	r.MetadataBase64 = k.metadataTruncatedBefore(first)
 	if utf8.Valid(r.MetadataBase64) {
 		r.Metadata, r.MetadataBase64 = string(r.MetadataBase64), nil
 	}

@@ -18,7 +18,7 @@ import (
 	"github.com/goeventstore/eventstore/persistent"
 )
 
-// storeGroup creates a group again, with settings that persistent.Create may refuse.
+// storeGroup creates a group again, with settings that persistent.Create may reject.
 func (s side) storeGroup(stream, name string, where eventstore.Filter, change func(*groupconfig.Settings)) {
 	s.T.Helper()
 	require.NoError(s.T, groupconfig.Send(s.T.Context(), s.Client, groupconfig.Removal(stream, name), nil))
@@ -34,8 +34,8 @@ func (s side) storeGroup(stream, name string, where eventstore.Filter, change fu
 	require.NoError(s.T, groupconfig.Send(s.T.Context(), s.Client, request, persistent.ErrGroupExists))
 }
 
-// requireRefusedGroup checks that the dry run and the run refuse a job for a group, and write nothing.
-func requireRefusedGroup(t *testing.T, to side, j func() transfer.Job, says string) {
+// requireRejectedGroup checks that the dry run and the run reject a job for a group, and write nothing.
+func requireRejectedGroup(t *testing.T, to side, j func() transfer.Job, says string) {
 	t.Helper()
 	before := to.Position()
 	for _, dry := range []bool{true, false} {
@@ -129,9 +129,9 @@ func TestAGroupThatConsumersHaveUsedIsNotChanged(t *testing.T) {
 
 				again := func() transfer.Job { return job(to, from) }
 				from.park("a-1", "g", "0@a-1")
-				requireRefusedGroup(t, to, again, "has parked other messages")
+				requireRejectedGroup(t, to, again, "has parked other messages")
 				from.storeGroup("a-1", "g", eventstore.Filter{}, nil)
-				requireRefusedGroup(t, to, again, "different settings")
+				requireRejectedGroup(t, to, again, "different settings")
 			})
 		})
 	}
@@ -145,13 +145,13 @@ func TestAFilteredGroupIsReplacedOnlyIfItIsAnUnusedCopy(t *testing.T) {
 		from.Add("a-1")
 		from.storeGroup(eventstore.AllStreams, "g", eventstore.StreamPrefix("a-"), never)
 		to.storeGroup(eventstore.AllStreams, "g", eventstore.StreamPrefix("own-"), never)
-		requireRefusedGroup(t, to, again, "not known to come from an earlier copy")
+		requireRejectedGroup(t, to, again, "not known to come from an earlier copy")
 
 		require.NoError(t, persistent.Delete(t.Context(), to.Client, eventstore.AllStreams, "g"))
 		run(t, again())
 		require.NotEmpty(t, to.consume(eventstore.AllStreams, "g"))
 		from.storeGroup(eventstore.AllStreams, "g", eventstore.StreamPrefix("b-"), never)
-		requireRefusedGroup(t, to, again, "consumers have used it")
+		requireRejectedGroup(t, to, again, "consumers have used it")
 	})
 }
 
@@ -173,7 +173,7 @@ func TestTheRecordOfACopiedGroup(t *testing.T) {
 	})
 }
 
-func TestSettingsThatCreateRefusesAreCopied(t *testing.T) {
+func TestSettingsThatCreateRejectsAreCopied(t *testing.T) {
 	eachWay(t, func(t *testing.T, move mover) {
 		to, from := newSide(t, "26.1").overGRPC(), newSide(t, "4.1")
 		from.Add("a-1")
@@ -222,7 +222,7 @@ func TestTheDryRunFindsEachGroupThatCannotBeCopied(t *testing.T) {
 				from.Add("a-1")
 				synctest.Wait()
 				c.prepare(from)
-				requireRefusedGroup(t, to, func() transfer.Job {
+				requireRejectedGroup(t, to, func() transfer.Job {
 					j := job(to, from)
 					j.ToHTTP = to.Server.Admin(t)
 					return j
@@ -242,9 +242,9 @@ func TestGroupsNeedAnAdministratorOfTheTarget(t *testing.T) {
 			j.To = transfer.ToServer(streamcopy.Server{Client: to.Client, Calls: eventstore.As("ada", "secret")})
 			return j
 		}
-		requireRefusedGroup(t, to, asAda, "read the target's groups")
+		requireRejectedGroup(t, to, asAda, "read the target's groups")
 		to.Must(to.AppendOne(t.Context(), "$settings", eventstore.Any, eventstore.JSONEvent("set", map[string]any{"$systemStreamAcl": map[string]any{"$r": "ada", "$mr": "ada"}})))
-		requireRefusedGroup(t, to, func() transfer.Job {
+		requireRejectedGroup(t, to, func() transfer.Job {
 			j := asAda()
 			j.AcceptAccess = true
 			return j

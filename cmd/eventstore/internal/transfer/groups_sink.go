@@ -21,7 +21,7 @@ import (
 // ToServer returns a [Sink] that writes to a server. It is faster if the user is allowed to read $all.
 func ToServer(s streamcopy.Server) Sink {
 	return func(p *plan) streamcopy.Sink {
-		t := &serverSink{ServerSink: streamcopy.ToServer(s), plan: p, translators: make(map[string]*translator), answers: make(map[string]error)}
+		t := &serverSink{ServerSink: streamcopy.ToServer(s), plan: p, translators: make(map[string]*translator), checkResults: make(map[string]error)}
 		t.AskProjection = p.askProjection
 		return t
 	}
@@ -31,11 +31,11 @@ func ToServer(s streamcopy.Server) Sink {
 type serverSink struct {
 	*streamcopy.ServerSink
 
-	plan        *plan
-	copies      map[string]*groupCopy  // the target's state for each group, by group key
-	translators map[string]*translator // the checkpoint translator for each stream name
-	source      uuid.UUID              // identifies the source server: the ID of its first event in $all
-	answers     map[string]error       // cached results of checks against the target
+	plan         *plan
+	copies       map[string]*groupCopy  // the target's state for each group, by group key
+	translators  map[string]*translator // the checkpoint translator for each stream name
+	source       uuid.UUID              // identifies the source server: the ID of its first event in $all
+	checkResults map[string]error       // cached results of checks against the target
 }
 
 func (t *serverSink) Check(ctx context.Context, streams *streamcopy.Plan) error {
@@ -165,7 +165,7 @@ func (t *serverSink) prepareGroups(ctx context.Context, p *plan, last bool) (map
 // storeGroup creates or updates a group on the target, so that it resumes where the source's group stopped.
 func (t *serverSink) storeGroup(ctx context.Context, g *group, c *groupCopy, translated eventstore.Checkpoint) error {
 	start, err := t.startAt(ctx, g, c, translated)
-	if err != nil || c.group != nil && c.group.From == start && c.equals(g) && c.ours() {
+	if err != nil || c.group != nil && c.group.From == start && c.equals(g) && c.createdByCopy() {
 		return err
 	}
 
@@ -180,7 +180,7 @@ func (t *serverSink) storeGroup(ctx context.Context, g *group, c *groupCopy, tra
 	}
 
 	// Remove the checkpoint that a deleted group left behind. Otherwise, the new group would resume from there.
-	if c.group == nil && c.checkpoint {
+	if c.group == nil && c.hasCheckpoint {
 		if err := t.deleteStream(ctx, c.streamOf(groupconfig.CheckpointSuffix)); err != nil {
 			return err
 		}

@@ -21,11 +21,11 @@ func FromServer(s streamcopy.Server) Source {
 		f := &serverSource{
 			ServerSource: streamcopy.FromServer(s),
 			plan:         p,
-			lists:        make(map[string][]*listed),
+			lists:        make(map[string][]*listedGroup),
 			streams:      make(map[string]*sourceStream),
-			twice:        make(map[eventRef]streamcopy.Repeat),
+			repeats:      make(map[eventRef]streamcopy.Repeat),
 		}
-		f.SawOfGroups = func(r *eventstore.ResolvedEvent) error { return f.sawOfGroups(p, r) }
+		f.SawOfGroups = func(r *eventstore.ResolvedEvent) error { return f.recordGroupEvent(p, r) }
 		return f
 	}
 }
@@ -36,9 +36,9 @@ type serverSource struct {
 	*streamcopy.ServerSource
 
 	plan    *plan
-	lists   map[string][]*listed           // the current groups, by the name of the stream that lists them
+	lists   map[string][]*listedGroup      // the current groups, by the name of the stream that lists them
 	streams map[string]*sourceStream       // the groups' own streams, such as checkpoints, by name
-	twice   map[eventRef]streamcopy.Repeat // the event numbers that occur more than once in $all
+	repeats map[eventRef]streamcopy.Repeat // the event numbers that occur more than once in $all
 
 	listsRead map[string]int64 // the last event number of each group list when readHidden ran
 }
@@ -50,11 +50,11 @@ func (f *serverSource) FindChanges(ctx context.Context, streams *streamcopy.Plan
 	if err := f.ServerSource.FindChanges(ctx, streams); err != nil {
 		return err
 	}
-	return f.surveyGroups(ctx, f.plan)
+	return f.collectGroups(ctx, f.plan)
 }
 
-// listed is one entry in the source server's list of groups.
-type listed struct {
+// listedGroup is one entry in the source server's list of groups.
+type listedGroup struct {
 	groupconfig.Group
 
 	*creation
@@ -161,8 +161,8 @@ func (f *serverSource) readHidden(ctx context.Context, p *plan) error {
 	})
 }
 
-// sawOfGroups records a group-related event that the scan found in $all, such as a checkpoint or a parked message.
-func (f *serverSource) sawOfGroups(p *plan, r *eventstore.ResolvedEvent) error {
+// recordGroupEvent records a group-related event that the scan found in $all, such as a checkpoint or a parked message.
+func (f *serverSource) recordGroupEvent(p *plan, r *eventstore.ResolvedEvent) error {
 	name, isMetadata := streamcopy.StreamOf(r.Event)
 	switch {
 	case slices.Contains(listStreams, r.Event.Stream):
@@ -193,7 +193,7 @@ func (f *serverSource) listGroups(p *plan, r *eventstore.ResolvedEvent) error {
 		before[groupKey(g.Stream, g.Name)] = g.creation
 	}
 
-	list := make([]*listed, len(stored))
+	list := make([]*listedGroup, len(stored))
 	for i, g := range stored {
 		c := before[groupKey(g.Stream, g.Name)]
 		if c == nil {
@@ -204,18 +204,18 @@ func (f *serverSource) listGroups(p *plan, r *eventstore.ResolvedEvent) error {
 				c.next = -1
 			}
 		}
-		list[i] = &listed{g, c}
+		list[i] = &listedGroup{g, c}
 	}
 	f.lists[strings.Clone(r.Event.Stream)] = list
 	return nil
 }
 
-// surveyGroups rebuilds the plan's groups from what the scan of the source has found.
-func (f *serverSource) surveyGroups(ctx context.Context, p *plan) error {
-	f.keepRepeats(p)
+// collectGroups rebuilds the plan's groups from what the scan of the source has found.
+func (f *serverSource) collectGroups(ctx context.Context, p *plan) error {
+	f.saveRepeats(p)
 
 	p.groups = nil
-	var stored []*listed // stored[i] is the list entry of p.groups[i]
+	var stored []*listedGroup // stored[i] is the list entry of p.groups[i]
 	owned := make(map[string]bool)
 	for _, list := range listStreams {
 		for _, l := range f.lists[list] {
@@ -236,7 +236,7 @@ func (f *serverSource) surveyGroups(ctx context.Context, p *plan) error {
 
 	err := streamcopy.EachIndex(ctx, len(stored), func(ctx context.Context, i int) error {
 		if g := p.groups[i]; g.err == nil {
-			return g.tolerate(errors.Join(f.locate(ctx, p, g, stored[i]), f.checkReplayed(ctx, g)))
+			return g.tolerate(errors.Join(f.resolveStart(ctx, p, g, stored[i]), f.checkReplayed(ctx, g)))
 		}
 		return nil
 	})
@@ -272,7 +272,7 @@ func (f *serverSource) checkReplayed(ctx context.Context, g *group) error {
 }
 
 // newGroup builds a group from its list entry, and adds its checkpoint and parked messages in the source.
-func (f *serverSource) newGroup(p *plan, list string, l *listed) *group {
+func (f *serverSource) newGroup(p *plan, list string, l *listedGroup) *group {
 	g := &group{Group: Group{Settings: l.Settings, Where: l.Filter}, at: l.From}
 	if l.Err != nil {
 		g.fail(fmt.Errorf("%w; exclude %s and create the group yourself", l.Err, g.Stream))
@@ -337,9 +337,9 @@ func badCheckpoint(g *group, err error) error {
 	return fmt.Errorf("%w; delete the group in the source, or exclude %s", err, g.Stream)
 }
 
-// locate works out exactly where a group resumes in the source. It replaces an End checkpoint with the point at which
-// the group was created. For a stream that keeps its event numbers, it stores the result in g.Next.
-func (f *serverSource) locate(ctx context.Context, p *plan, g *group, l *listed) error {
+// resolveStart works out exactly where a group resumes in the source. It replaces an End checkpoint with the point at
+// which the group was created. For a stream that keeps its event numbers, it stores the result in g.Next.
+func (f *serverSource) resolveStart(ctx context.Context, p *plan, g *group, l *listedGroup) error {
 	number, _ := g.at.Number()
 	switch {
 	case g.at.IsStart():
@@ -405,27 +405,27 @@ func (f *serverSource) firstLinkAfter(ctx context.Context, stream string, at eve
 	return low, err
 }
 
-// keepRepeats saves the event numbers that occur more than once in this round's part of $all, for use in later rounds.
-func (f *serverSource) keepRepeats(p *plan) {
+// saveRepeats saves the event numbers that occur more than once in this round's part of $all, for use in later rounds.
+func (f *serverSource) saveRepeats(p *plan) {
 	for _, s := range p.Round {
-		for number, twice := range s.Repeats {
-			f.twice[eventRef{kind: refEvent, stream: s.Name, number: number}] = *twice
+		for number, repeat := range s.Repeats {
+			f.repeats[eventRef{kind: refEvent, stream: s.Name, number: number}] = *repeat
 		}
 	}
 }
 
-// isCut reports whether e, or the event that it links to, was left behind by an interrupted append. Such an event is in
-// $all but not in its stream, so it is not copied.
-func (f *serverSource) isCut(p *plan, e *entry, ref eventRef) bool {
+// isFromInterruptedAppend reports whether e, or the event that it links to, was left behind by an interrupted append.
+// Such an event is in $all but not in its stream, so it is not copied.
+func (f *serverSource) isFromInterruptedAppend(p *plan, e *entry, ref eventRef) bool {
 	s := p.ByName[ref.stream]
 	if ref.kind != refEvent || s == nil || !s.Known || s.From.Hard {
 		return false
 	}
 
-	twice, repeated := f.twice[ref]
+	repeat, repeated := f.repeats[ref]
 	if !repeated {
 		return ref.number > s.From.Last
 	}
 	o := originOf(&e.ResolvedEvent)
-	return !twice.IsShown(o.id, o.position)
+	return !repeat.IsShown(o.id, o.position)
 }

@@ -16,7 +16,7 @@ import (
 func (t *serverSink) waitForProjection(ctx context.Context, p *plan, stream string, last bool, f func() error) error {
 	wait := projectionWait{target: t.Server, stream: stream, inUse: p.InUse}
 	if last || t.Projections[projectionOf(stream)] != streamcopy.Running {
-		return wait.retry(ctx, projectionPatience, f)
+		return wait.retry(ctx, projectionTimeout, f)
 	}
 
 	// The projection is running and can catch up in a later round, so wait only briefly and accept that it lags.
@@ -120,12 +120,12 @@ func (t *serverSink) searchStarts(ctx context.Context, p *plan, groups []*group,
 		}
 
 		for _, r := range x.readers {
-			if r.final {
+			if r.frozen {
 				continue
 			}
 			for _, ref := range x.missingEvents(&r) {
 				if p.copies(ref) {
-					return behind(stream, ref)
+					return behindError(stream, ref)
 				}
 			}
 		}

@@ -221,19 +221,19 @@ func TestATranslatedCheckpointLosesNoEvent(t *testing.T) {
 		synctest.Wait()
 		for e, err := range from.ReadStream(t.Context(), "$ce-a", eventstore.Start) {
 			require.NoError(t, err)
-			place, err := translate(to, "$ce-a", e.Checkpoint())
+			translated, err := translate(to, "$ce-a", e.Checkpoint())
 			require.NoError(t, err)
-			require.Zero(t, place.Repeated)
-			require.Equal(t, from.log("$ce-a", e.Checkpoint()), to.log("$ce-a", place.Checkpoint), e.Checkpoint())
+			require.Zero(t, translated.Repeated)
+			require.Equal(t, from.log("$ce-a", e.Checkpoint()), to.log("$ce-a", translated.Checkpoint), e.Checkpoint())
 		}
 		ids := from.Written()
 		for e, err := range from.ReadAll(t.Context(), eventstore.Start, eventstore.EventTypePrefix("added")) {
 			require.NoError(t, err)
-			place, err := translate(to, eventstore.AllStreams, e.Checkpoint())
+			translated, err := translate(to, eventstore.AllStreams, e.Checkpoint())
 			require.NoError(t, err)
 			ids = ids[1:]
 			got := []string{}
-			for r, err := range to.ReadAll(t.Context(), place.Checkpoint, eventstore.EventTypePrefix("added")) {
+			for r, err := range to.ReadAll(t.Context(), translated.Checkpoint, eventstore.EventTypePrefix("added")) {
 				require.NoError(t, err)
 				got = append(got, r.Event.ID.String())
 			}
@@ -254,10 +254,10 @@ func TestATranslatedCheckpointOfAnotherOrderRepeatsEvents(t *testing.T) {
 			j.Select.Streams = []string{name}
 			run(t, j)
 		}
-		place, err := transfer.Translate(t.Context(), to.End(), from.End(), scope.Selection{}, eventstore.AllStreams, handled)
+		translated, err := transfer.Translate(t.Context(), to.End(), from.End(), scope.Selection{}, eventstore.AllStreams, handled)
 		require.NoError(t, err)
-		require.Equal(t, int64(1), place.Repeated)
-		next, err := to.ReadPage(t.Context(), eventstore.AllStreams, place.Checkpoint, 99, eventstore.EventTypePrefix("added"))
+		require.Equal(t, int64(1), translated.Repeated)
+		next, err := to.ReadPage(t.Context(), eventstore.AllStreams, translated.Checkpoint, 99, eventstore.EventTypePrefix("added"))
 		require.NoError(t, err)
 		require.Equal(t, int64(1), next.Events[0].Event.Number)
 	})

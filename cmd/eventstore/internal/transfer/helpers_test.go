@@ -37,7 +37,7 @@ func withTwo(t *testing.T, test func(t *testing.T, to, from side)) {
 	synctest.Test(t, func(t *testing.T) { test(t, newSide(t, "23.10").overGRPC(), newSide(t, "4.1")) })
 }
 
-// job accepts that the newer server of withTwo does not protect events behind links. requireRefused does not.
+// job accepts that the newer server of withTwo does not protect events behind links. requireRejected does not.
 func job(to, from side) transfer.Job {
 	j := transfer.Job{From: transfer.FromServer(from.End()), To: transfer.ToServer(to.End()), Groups: true}
 	j.AcceptAccess = true

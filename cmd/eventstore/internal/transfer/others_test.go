@@ -80,7 +80,7 @@ func TestSystemProjectionsThatOnlyOneSideRuns(t *testing.T) {
 
 		without.Add("salary-1")
 		without.PutMetadata("salary-1", `{"$acl":{"$r":"hr"}}`)
-		requireRefused(t, with, func() transfer.Job { return job(with, without) }, `through the streams of $by_category`)
+		requireRejected(t, with, func() transfer.Job { return job(with, without) }, `through the streams of $by_category`)
 	})
 }
 
@@ -94,7 +94,7 @@ func TestAnExcludedNameThatMatchesNothingIsNamed(t *testing.T) {
 	})
 }
 
-func TestDeletesKeepTheirPlace(t *testing.T) {
+func TestDeletesKeepTheirPosition(t *testing.T) {
 	eachMove(t, func(t *testing.T, to, from side, move func() streamcopy.Report) {
 		from.Add("soft-1", "hard-1", "a-1")
 		from.Must(from.Delete(t.Context(), "soft-1", eventstore.Any))

@@ -69,7 +69,7 @@ func newMessage(e *eventstore.Event) *message {
 	m.EventData = eventstore.EventData{
 		ID: e.ID, Type: strings.Clone(e.Type), JSON: e.JSON, Data: bytes.Clone(e.Data), Metadata: bytes.Clone(e.Metadata),
 	}
-	if stream, number, ok := parseLink(e.Type, e.Data); ok && scope.KindOf(stream).Treatment == scope.Projected && number != nowhere {
+	if stream, number, ok := parseLink(e.Type, e.Data); ok && scope.KindOf(stream).Treatment == scope.Projected && number != missingEventNumber {
 		m.raw = &rawLink{stream: stream, number: number}
 	}
 	return m
@@ -108,8 +108,8 @@ func (k *parked) firstNumber() int64 {
 	return k.Last + 1
 }
 
-// metadataBefore returns the stream's metadata with $tb set to first, which hides all earlier events.
-func (k *parked) metadataBefore(first int64) []byte {
+// metadataTruncatedBefore returns the stream's metadata with $tb set to first, which hides all earlier events.
+func (k *parked) metadataTruncatedBefore(first int64) []byte {
 	if streamcopy.RulesOf(k.Metadata).TruncateBefore == first {
 		return k.Metadata
 	}

@@ -12,8 +12,9 @@ import (
 	"github.com/goeventstore/eventstore/internal/app/streamcopy/scope"
 )
 
-// nowhere is an event number that no stream reaches. A copied message points to it if its original link is gone.
-const nowhere = math.MaxInt32 - 1
+// missingEventNumber is an event number that no stream reaches. A copied message points to it if its original link is
+// gone.
+const missingEventNumber = math.MaxInt32 - 1
 
 // rawLinks returns the parked links into projection streams for which lacks returns true. It skips failed groups.
 func (p *plan) rawLinks(lacks func(*rawLink) bool) (links []*rawLink) {
@@ -94,9 +95,9 @@ func (t *serverSink) findLinks(ctx context.Context, p *plan, stream string, link
 		switch {
 		case l.copied != nil:
 		case p.copies(ref) && scope.Renumbered(stream) && stream != metadataLinks && t.Projections[projectionOf(stream)] != streamcopy.Stopped && !p.CategoriesDiffer():
-			return behind(stream, ref)
+			return behindError(stream, ref)
 		case l.to.Data == "":
-			l.copied = fmt.Appendf(nil, "%d@%s", nowhere, stream)
+			l.copied = fmt.Appendf(nil, "%d@%s", missingEventNumber, stream)
 		default:
 			// The target has no such link, so point to the event itself, as a group that resolves links does.
 			l.copied = []byte(l.to.Data)

@@ -15,8 +15,8 @@ import (
 	"github.com/goeventstore/eventstore/internal/protocol/streammeta"
 )
 
-// common returns how many messages are already copied: the length of the suffix of copied that is a prefix of source.
-func common(copied, source []*message) int {
+// overlap returns how many messages are already copied: the length of the suffix of copied that is a prefix of source.
+func overlap(copied, source []*message) int {
 	if len(source) == 0 {
 		return 0
 	}
@@ -45,7 +45,7 @@ func (t *serverSink) storeParked(ctx context.Context, p *plan, c *groupCopy, sou
 	}
 
 	name, to := admin.ParkedStream(c.stream, c.name), c.parked
-	kept := common(to.messages, source.messages)
+	kept := overlap(to.messages, source.messages)
 	lacking := source.messages[kept:]
 	if len(lacking) > 0 && (to.Soft || streamcopy.RulesOf(to.Metadata).TruncateBefore > to.Last+1) {
 		if err := t.findLast(ctx, name, to); err != nil {
@@ -58,7 +58,7 @@ func (t *serverSink) storeParked(ctx context.Context, p *plan, c *groupCopy, sou
 	if kept > 0 {
 		first = to.messages[len(to.messages)-kept].number
 	}
-	metadata := source.metadataBefore(first)
+	metadata := source.metadataTruncatedBefore(first)
 
 	unused := len(source.messages)+len(to.messages) == 0 && (source.Soft || to.Soft || streamcopy.SameRules(metadata, to.Metadata) && first == to.Last+1)
 	if !unused && (len(lacking) > 0 || first > to.Last+1 || !streammeta.Same(metadata, to.Metadata)) {
@@ -74,7 +74,7 @@ func (t *serverSink) storeParked(ctx context.Context, p *plan, c *groupCopy, sou
 		}
 
 		source.expire()
-		if len(to.messages) != len(source.messages) || common(to.messages, source.messages) != len(source.messages) {
+		if len(to.messages) != len(source.messages) || overlap(to.messages, source.messages) != len(source.messages) {
 			if streamcopy.RulesOf(metadata).MaxAge == 0 {
 				return errors.New("its parked messages changed on the target during the copy; rerun the command")
 			}

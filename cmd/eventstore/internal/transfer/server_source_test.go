@@ -19,9 +19,9 @@ import (
 	"github.com/goeventstore/eventstore/messages/pb"
 )
 
-// playCuts makes $all show the events of a-X as events of a-1. So they look like the rest of an append that was cut. If
+// fakeInterruptedAppends makes $all show the events of a-X as events of a-1. So they look like the rest of an interrupted append. If
 // during is not nil, it is called once, when a run knows the end of $all and begins to read up to there.
-func (s side) playCuts(during func()) {
+func (s side) fakeInterruptedAppends(during func()) {
 	var once sync.Once
 	s.Server.Intercept(func(f *eventstoretest.Frame) eventstoretest.Fault {
 		if f.Command == messages.ReadAllEventsForward && during != nil {
@@ -51,7 +51,7 @@ func someEvents(n int) (events []eventstore.EventData) {
 	return events
 }
 
-func TestTheRestOfACutAppendIsNotCopied(t *testing.T) {
+func TestTheRestOfAnInterruptedAppendIsNotCopied(t *testing.T) {
 	other := []eventstore.EventData{eventstore.JSONEvent("added", "other"), eventstore.JSONEvent("added", "another")}
 	for name, c := range map[string]struct{ first, second []eventstore.EventData }{
 		"repeated":          {someEvents(2), someEvents(3)},
@@ -64,7 +64,7 @@ func TestTheRestOfACutAppendIsNotCopied(t *testing.T) {
 				from.Must(from.Append(t.Context(), "a-X", eventstore.NoStream, c.first))
 				from.Add("b-1")
 				from.Must(from.Append(t.Context(), "a-1", eventstore.NoStream, c.second))
-				from.playCuts(nil)
+				from.fakeInterruptedAppends(nil)
 				for range 2 {
 					move()
 					require.Equal(t, from.Shown("a-1"), to.Shown("a-1"))
@@ -79,17 +79,17 @@ func TestTheRestOfACutAppendIsNotCopied(t *testing.T) {
 func TestOfTwoEventsWithOneNumberTheShownOneIsCopied(t *testing.T) {
 	withTwo(t, func(t *testing.T, to, from side) {
 		from.Add("a-1", "a-1", "a-X", "a-1")
-		from.playCuts(nil)
+		from.fakeInterruptedAppends(nil)
 		directly(t, to, from)
 		require.Equal(t, from.Shown("a-1"), to.Shown("a-1"))
 	})
 }
 
-func TestACutAppendIsRepeatedDuringARun(t *testing.T) {
+func TestAnInterruptedAppendIsRepeatedDuringARun(t *testing.T) {
 	withTwo(t, func(t *testing.T, to, from side) {
 		from.Add("a-X", "a-X", "b-1")
 		writer := from.direct()
-		from.playCuts(func() {
+		from.fakeInterruptedAppends(func() {
 			_, err := writer.Append(t.Context(), "a-1", eventstore.NoStream, someEvents(3))
 			assert.NoError(t, err)
 		})
@@ -99,8 +99,8 @@ func TestACutAppendIsRepeatedDuringARun(t *testing.T) {
 	})
 }
 
-// A run copies the source as it was at the end of the survey. The next run copies the change.
-func TestAChangeDuringTheSurveyIsLeftToTheNextRun(t *testing.T) {
+// A run copies the source as it was at the end of the scan. The next run copies the change.
+func TestAChangeDuringTheScanIsLeftToTheNextRun(t *testing.T) {
 	for name, change := range map[string]func(*testing.T, *eventstore.Client, *eventstore.Transaction) (eventstore.WriteResult, error){
 		"commit": func(t *testing.T, _ *eventstore.Client, tx *eventstore.Transaction) (eventstore.WriteResult, error) {
 			return tx.Commit(t.Context())
@@ -128,7 +128,7 @@ func TestAChangeDuringTheSurveyIsLeftToTheNextRun(t *testing.T) {
 			time.Sleep(time.Second)
 			from.Add("b-1")
 			before := from.Shown("a-1")
-			from.playCuts(func() {
+			from.fakeInterruptedAppends(func() {
 				_, err := change(t, writer, tx)
 				assert.NoError(t, err)
 			})
