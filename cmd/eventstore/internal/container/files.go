@@ -35,7 +35,9 @@ func (t *translation) addStorage() {
 
 	_, onDisk := t.get("MEM_DB")
 	_, statErr := fs.Stat(t.Root, dataDirs[0]) // the directory is missing when running outside the image
-	if _, cluster := t.serve["--cluster"]; onDisk || statErr == nil && !cluster {
+	_, cluster := t.serve["--cluster"]
+	onDiskByDefault := statErr == nil && !cluster
+	if onDisk || onDiskByDefault {
 		t.useDir(dataDirs[0])
 	}
 }

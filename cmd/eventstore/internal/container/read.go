@@ -67,7 +67,8 @@ func readFlags(args []string) (flags []flag) {
 			value = "true"
 		}
 
-		flags, args = append(flags, flag{setting{name, value}, args[:n]}), args[n:]
+		flags = append(flags, flag{setting{name, value}, args[:n]})
+		args = args[n:]
 	}
 	return flags
 }

@@ -100,7 +100,9 @@ func rowOf(key string) *row {
 	for i := range table {
 		for name := range strings.FieldsSeq(table[i].names) {
 			known := keyOf(name)
-			if section, all := strings.CutSuffix(known, "*"); known == key || all && strings.HasPrefix(key, section) {
+			section, isWildcard := strings.CutSuffix(known, "*")
+			inSection := isWildcard && strings.HasPrefix(key, section)
+			if known == key || inSection {
 				return &table[i]
 			}
 		}

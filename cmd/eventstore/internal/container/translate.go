@@ -86,13 +86,15 @@ func (t *translation) splitArgs() (own []string, vendor bool) {
 			own = append(own, f.args...)
 		case f.value != "":
 			t.settings[f.key()] = f.setting
-			vendor, insecure = vendor || !shared, insecure || f.name == "--insecure"
+			vendor = vendor || !shared
+			insecure = insecure || f.name == "--insecure"
 		}
 	}
 
 	// Flags that both programs have, such as --db, do not count as vendor settings by themselves. The exception is
 	// --insecure without any serve-only flag, because only the vendor's image has ever needed --insecure.
-	if vendor = vendor || insecure && len(own) == 0; !vendor {
+	vendorInsecure := insecure && len(own) == 0
+	if !vendor && !vendorInsecure {
 		return t.Args, false
 	}
 	if stray {
@@ -192,7 +194,8 @@ func (t *translation) addSecurity() {
 // addAddresses adds the flags for the HTTP and TCP addresses that the server listens on.
 func (t *translation) addAddresses() {
 	ip, hasIP := t.get(nodeIP)
-	if ip.value = strings.TrimSpace(ip.value); hasIP && net.ParseIP(ip.value) == nil {
+	ip.value = strings.TrimSpace(ip.value)
+	if hasIP && net.ParseIP(ip.value) == nil {
 		t.fail("%s must be an IP address, got %q", ip.name, ip.value)
 	}
 
@@ -205,7 +208,8 @@ func (t *translation) addAddresses() {
 	}
 
 	t.add("--http", address("--http", httpPort))
-	if tcp := address("--tcp", tcpPort); t.boolean(enableTCP, t.before20()) {
+	tcp := address("--tcp", tcpPort)
+	if t.boolean(enableTCP, t.before20()) {
 		t.add("--tcp", tcp)
 	} else {
 		t.add("--tcp", "127.0.0.1:0") // serve cannot disable TCP, so keep it on loopback
@@ -241,12 +245,15 @@ func (t *translation) addFeatures() {
 	dev, run := t.boolean("DEV", false), t.before20() // the vendor's old images run all projections by default
 	if s, ok := t.get("RUN_PROJECTIONS"); ok {
 		kind := slices.Index([]string{"none", "0", "system", "1", "all", "2"}, strings.ToLower(strings.TrimSpace(s.value)))
-		if run = kind > 1; kind < 0 {
+		run = kind > 1
+		if kind < 0 {
 			t.fail("%s must be None, System or All, got %q", s.name, s.value)
 		}
 	}
 
-	if start := t.boolean("START_STANDARD_PROJECTIONS", false); dev || run && start {
+	start := t.boolean("START_STANDARD_PROJECTIONS", false)
+	started := dev || (run && start)
+	if started {
 		t.add("--projections", "system")
 	} else if run {
 		t.add("--projections", "stopped")

@@ -176,9 +176,11 @@ func translateHandled(ctx context.Context, to, from streamcopy.Server, selection
 			return err
 		})
 	})
-	if err == nil {
-		err = x.waitForOptional(ctx)
+	if err != nil {
+		return r.result, err
 	}
+
+	err = x.waitForOptional(ctx)
 	return r.result, err
 }
 

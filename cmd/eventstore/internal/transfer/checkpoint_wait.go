@@ -91,11 +91,13 @@ func (w projectionWait) forOptional(ctx context.Context, missing func() bool, re
 	}
 
 	err := w.retry(ctx, optionalTimeout, func() error {
-		err := read(ctx)
-		if err == nil && missing() {
+		if err := read(ctx); err != nil {
+			return err
+		}
+		if missing() {
 			return errBehind
 		}
-		return err
+		return nil
 	})
 	if errors.Is(err, errBehind) {
 		return nil

@@ -60,18 +60,22 @@ const maxLast = 1 << 32
 
 func (r *State) state() (streamcopy.State, error) {
 	s := streamcopy.NoStream
-	s.Last, s.LastID = r.Last, r.LastID
+	s.Last = r.Last
+	s.LastID = r.LastID
 	s.Metadata, s.Ignored = streamcopy.Harmless(append([]byte(r.Metadata), r.MetadataBase64...), true)
-	s.Soft, s.Hard = r.Deleted == "soft", r.Deleted == "hard"
+	s.Soft = r.Deleted == "soft"
+	s.Hard = r.Deleted == "hard"
 
 	m := streamcopy.RulesOf(s.Metadata)
+	invalidDelete := r.Deleted != "" && (r.First <= r.Last || !s.Soft && !s.Hard)
+	metadataDisagrees := (s.Soft && !m.SoftDeleted()) || (r.Deleted == "" && m.TruncateBefore == streammeta.Deleted)
 	switch {
 	case r.Stream == "":
 		return s, errors.New("the state record has no stream name")
 	case r.Last > maxLast || r.First < 0 || r.First > r.Last+1:
 		return s, fmt.Errorf("the event numbers of %q must satisfy 0 <= first <= last+1 <= %d, "+
 			"got first %d and last %d", r.Stream, int64(maxLast+1), r.First, r.Last)
-	case r.Deleted != "" && (r.First <= r.Last || !s.Soft && !s.Hard), s.Soft && !m.SoftDeleted(), r.Deleted == "" && m.TruncateBefore == streammeta.Deleted:
+	case invalidDelete || metadataDisagrees:
 		return s, fmt.Errorf("the state of %q contradicts itself about whether the stream is deleted", r.Stream)
 	}
 	return s, nil
@@ -182,7 +186,8 @@ func (f fileSource) FindChanges(ctx context.Context, p *streamcopy.Plan) error {
 			p.SawName(r.State.Stream)
 		case r.Other != nil:
 			p.SawName(r.Other.Stream)
-			p.Others[r.Other.Stream], p.OthersKnown = *r.Other, true
+			p.Others[r.Other.Stream] = *r.Other
+			p.OthersKnown = true
 		case r.End != nil:
 			p.ChecksLinks = r.End.ChecksLinks
 			if !p.OthersKnown {
@@ -256,7 +261,8 @@ func (t *fileSink) addStates(p *streamcopy.Plan) error {
 		}
 		r.MetadataBase64 = metadata
 		if utf8.Valid(metadata) {
-			r.Metadata, r.MetadataBase64 = string(metadata), nil
+			r.Metadata = string(metadata)
+			r.MetadataBase64 = nil
 		}
 
 		if err := t.add(&Record{State: r}); err != nil {

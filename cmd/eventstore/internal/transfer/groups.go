@@ -105,8 +105,12 @@ func (p *plan) addGroup(g *group) {
 // it. Excluded streams, and the records that copies and workers write, are not reported.
 func (p *plan) noteOrphan(name string) {
 	isRecord := strings.HasSuffix(name, groupconfig.CopiedSuffix) || strings.HasSuffix(name, groupconfig.WhereSuffix)
-	if !isRecord && !scope.Matches(p.Select.Exclude, name) &&
-		(p.mayBeOfGroup(name) || p.Select.All() && !strings.Contains(name, "::")) {
+	if isRecord || scope.Matches(p.Select.Exclude, name) {
+		return
+	}
+
+	hasNoGroupKey := !strings.Contains(name, "::")
+	if p.mayBeOfGroup(name) || (p.Select.All() && hasNoGroupKey) {
 		p.NoteEach(noteGroupOrphans, name)
 	}
 }
@@ -149,7 +153,8 @@ func (p *plan) groupsByStream() (lists [][]*group) {
 			continue
 		}
 		if _, known := list[g.Stream]; !known {
-			list[g.Stream], lists = len(lists), append(lists, nil)
+			list[g.Stream] = len(lists)
+			lists = append(lists, nil)
 		}
 		lists[list[g.Stream]] = append(lists[list[g.Stream]], g)
 	}

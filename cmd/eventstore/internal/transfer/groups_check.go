@@ -40,7 +40,8 @@ func (t *serverSink) checkGroups(ctx context.Context, p *plan) error {
 		return nil
 	}
 
-	if t.copies == nil || slices.ContainsFunc(p.groups, func(g *group) bool { return g.err == nil && !t.copyOf(g.Stream, g.Name).inspected }) {
+	uninspected := func(g *group) bool { return g.err == nil && !t.copyOf(g.Stream, g.Name).inspected }
+	if t.copies == nil || slices.ContainsFunc(p.groups, uninspected) {
 		if err := t.inspectGroups(ctx, p, false); err != nil {
 			return err
 		}
@@ -143,8 +144,16 @@ func (t *serverSink) leftovers(p *plan) (list []*groupCopy) {
 // removes reports whether to delete a group from the target because it no longer exists in the source. Only an unused
 // group that an earlier run copied from the same source is deleted.
 func (t *serverSink) removes(p *plan, c *groupCopy) bool {
-	return !p.InUse && c.inspected && c.recorded && t.source != uuid.Nil && c.record.Source == t.source && !c.used(nil) &&
-		(c.group == nil || c.createdByCopy() && !c.group.Busy && (c.stream != eventstore.AllStreams || t.Client.Transport().Protocol().GroupsOnAll))
+	fromSameSource := c.inspected && c.recorded && t.source != uuid.Nil && c.record.Source == t.source
+	if p.InUse || !fromSameSource || c.used(nil) {
+		return false
+	}
+	if c.group == nil {
+		return true
+	}
+
+	canDelete := c.stream != eventstore.AllStreams || t.Client.Transport().Protocol().GroupsOnAll
+	return c.createdByCopy() && !c.group.Busy && canDelete
 }
 
 // checkGroup returns the reason why a group cannot be copied to the target, or nil.

@@ -59,10 +59,12 @@ func (t *serverSink) inspectGroup(ctx context.Context, c *groupCopy) error {
 		},
 		func(ctx context.Context) error {
 			last, err := t.Last(ctx, c.streamOf(groupconfig.CheckpointSuffix))
-			c.hasCheckpoint, c.moved = last.Event != nil, false
+			c.hasCheckpoint = last.Event != nil
+			c.moved = false
 			if c.hasCheckpoint && c.group != nil {
 				at, invalid := storedCheckpoint(string(last.Event.Data))
-				c.moved = invalid != nil || !at.IsStart() && !ordering.Before(at, c.group.From) || c.group.From.IsEnd()
+				pastStart := invalid == nil && !at.IsStart() && !ordering.Before(at, c.group.From)
+				c.moved = invalid != nil || pastStart || c.group.From.IsEnd()
 			}
 			return err
 		},
@@ -91,7 +93,8 @@ func (t *serverSink) inspectGroup(ctx context.Context, c *groupCopy) error {
 }
 
 func (t *serverSink) writeRecord(ctx context.Context, c *groupCopy) error {
-	c.record.Source, c.recorded = t.source, true
+	c.record.Source = t.source
+	c.recorded = true
 	_, err := t.AppendOne(ctx, c.streamOf(groupconfig.CopiedSuffix), eventstore.Any, eventstore.JSONEvent(copyRecordType, &c.record))
 	return err
 }
@@ -158,7 +161,8 @@ func (t *serverSink) decide(p *plan, c *groupCopy, g *group) (action, error) {
 	const remedy = "; delete the group on the target if you do not need it, or exclude its stream"
 	used := c.used(g.parked)
 	if c.group == nil {
-		if used || c.hasCheckpoint && !c.recorded {
+		foreignCheckpoint := c.hasCheckpoint && !c.recorded
+		if used || foreignCheckpoint {
 			return keep, errors.New("the target has a leftover checkpoint or parked messages for a group with this name; " +
 				"delete these streams on the target")
 		}

@@ -120,7 +120,8 @@ func (t *fileSink) addGroup(g *group, handled *Handled) error {
 	}
 
 	record := g.Group
-	record.Handled, record.Parked = parts[0].Handled, parts[0].Parked
+	record.Handled = parts[0].Handled
+	record.Parked = parts[0].Parked
 	t.counted.Groups++
 	err := t.add(&Record{Group: &record})
 	for i := 1; err == nil && i < len(parts); i++ {
@@ -142,7 +143,8 @@ func (t *fileSink) addParked(g *group) error {
 	r := &State{Stream: groupStream(g.key(), groupconfig.ParkedSuffix), First: first, Last: k.Last, LastID: k.LastID}
 	r.MetadataBase64 = k.metadataTruncatedBefore(first)
 	if utf8.Valid(r.MetadataBase64) {
-		r.Metadata, r.MetadataBase64 = string(r.MetadataBase64), nil
+		r.Metadata = string(r.MetadataBase64)
+		r.MetadataBase64 = nil
 	}
 	t.counted.Streams++
 	err := t.add(&Record{State: r})
@@ -152,7 +154,14 @@ func (t *fileSink) addParked(g *group) error {
 		m.number = first + int64(i)
 		t.counted.Events++
 		err = t.add(&Record{Event: &eventstore.Event{
-			Stream: r.Stream, Number: m.number, ID: m.ID, Type: m.Type, JSON: m.JSON, Data: m.Data, Metadata: m.Metadata, Created: m.created,
+			Stream:   r.Stream,
+			Number:   m.number,
+			ID:       m.ID,
+			Type:     m.Type,
+			JSON:     m.JSON,
+			Data:     m.Data,
+			Metadata: m.Metadata,
+			Created:  m.created,
 		}})
 	}
 	return err
@@ -182,7 +191,8 @@ func (f *fileGroups) add(p *plan, r *Record) bool {
 		}
 	case r.Group != nil:
 		g := &group{Group: *r.Group}
-		g.Handled, g.Parked = nil, nil
+		g.Handled = nil
+		g.Parked = nil
 		if g.Next == math.MinInt64 { // earlier releases wrote this value after a hard delete
 			g.Next = 0
 		}

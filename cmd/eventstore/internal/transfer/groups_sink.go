@@ -150,12 +150,14 @@ func (t *serverSink) prepareGroups(ctx context.Context, p *plan, last bool) (map
 		if err == nil && what == replace {
 			err = t.deleteGroup(ctx, c)
 		}
+		if err != nil {
+			return err
+		}
 
 		untranslated := func(m *message) bool { return m.raw != nil && m.raw.to != nil && m.raw.copied == nil }
-		switch {
-		case err != nil:
-			return err
-		case what == keep && (c.used(g.parked) || p.InUse && !c.recorded), g.parked != nil && slices.ContainsFunc(g.parked.messages, untranslated):
+		belongsToTarget := what == keep && (c.used(g.parked) || p.InUse && !c.recorded)
+		awaitsLinks := g.parked != nil && slices.ContainsFunc(g.parked.messages, untranslated)
+		if belongsToTarget || awaitsLinks {
 			return nil
 		}
 		return t.storeParked(ctx, p, c, g.parked)
@@ -165,8 +167,11 @@ func (t *serverSink) prepareGroups(ctx context.Context, p *plan, last bool) (map
 // storeGroup creates or updates a group on the target, so that it resumes where the source's group stopped.
 func (t *serverSink) storeGroup(ctx context.Context, g *group, c *groupCopy, translated eventstore.Checkpoint) error {
 	start, err := t.startAt(ctx, g, c, translated)
-	if err != nil || c.group != nil && c.group.From == start && c.equals(g) && c.createdByCopy() {
+	if err != nil {
 		return err
+	}
+	if c.group != nil && c.group.From == start && c.equals(g) && c.createdByCopy() {
+		return nil
 	}
 
 	command, conflict, where := messages.CreatePersistentSubscription, persistent.ErrGroupExists, g.Where.Where()

@@ -94,7 +94,8 @@ func (f *serverSource) groupStream(name string) *sourceStream {
 }
 
 func (s *sourceStream) setCheckpoint(r *eventstore.ResolvedEvent) {
-	s.checkpoint, s.position = "", r.Position
+	s.checkpoint = ""
+	s.position = r.Position
 	if e := r.Event; e != nil && (e.Type == groupconfig.CheckpointType || e.Type == groupconfig.SystemCheckpointType) {
 		s.checkpoint = string(e.Data)
 	}
@@ -103,9 +104,9 @@ func (s *sourceStream) setCheckpoint(r *eventstore.ResolvedEvent) {
 // readHidden reads the checkpoints and parked messages that servers omit from $all. It must run before the scan fixes
 // the end of the round, so that no group is ahead of the copied events.
 func (f *serverSource) readHidden(ctx context.Context, p *plan) error {
-	if !p.copiesGroups || !p.Select.All() && !slices.ContainsFunc(append([]string{p.Select.Category}, p.Select.Streams...), func(name string) bool {
-		return strings.HasPrefix(name, eventstore.AllStreams)
-	}) {
+	startsWithAll := func(name string) bool { return strings.HasPrefix(name, eventstore.AllStreams) }
+	maySelectAll := p.Select.All() || startsWithAll(p.Select.Category) || slices.ContainsFunc(p.Select.Streams, startsWithAll)
+	if !p.copiesGroups || !maySelectAll {
 		return nil
 	}
 
@@ -220,7 +221,8 @@ func (f *serverSource) collectGroups(ctx context.Context, p *plan) error {
 	for _, list := range listStreams {
 		for _, l := range f.lists[list] {
 			g, count := f.newGroup(p, list, l), len(p.groups)
-			owned[groupStream(g.key(), groupconfig.CheckpointSuffix)], owned[groupStream(g.key(), groupconfig.ParkedSuffix)] = true, true
+			owned[groupStream(g.key(), groupconfig.CheckpointSuffix)] = true
+			owned[groupStream(g.key(), groupconfig.ParkedSuffix)] = true
 			p.addGroup(g)
 			if len(p.groups) > count {
 				stored = append(stored, l)
@@ -236,7 +238,9 @@ func (f *serverSource) collectGroups(ctx context.Context, p *plan) error {
 
 	err := streamcopy.EachIndex(ctx, len(stored), func(ctx context.Context, i int) error {
 		if g := p.groups[i]; g.err == nil {
-			return g.tolerate(errors.Join(f.resolveStart(ctx, p, g, stored[i]), f.checkReplayed(ctx, g)))
+			startErr := f.resolveStart(ctx, p, g, stored[i])
+			replayErr := f.checkReplayed(ctx, g)
+			return g.tolerate(errors.Join(startErr, replayErr))
 		}
 		return nil
 	})
@@ -300,7 +304,8 @@ func (f *serverSource) newGroup(p *plan, list string, l *listedGroup) *group {
 	}
 	at, err := storedCheckpoint(s.checkpoint)
 	if err == nil && !at.IsStart() {
-		g.at, err = at, checkKind(g.Stream, at)
+		g.at = at
+		err = checkKind(g.Stream, at)
 	}
 
 	if position, inLog := at.Position(); err == nil && inLog {

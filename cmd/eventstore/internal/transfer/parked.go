@@ -67,7 +67,11 @@ func (k *parked) add(e *eventstore.Event, isMetadata bool) {
 func newMessage(e *eventstore.Event) *message {
 	m := &message{number: e.Number, created: e.Created}
 	m.EventData = eventstore.EventData{
-		ID: e.ID, Type: strings.Clone(e.Type), JSON: e.JSON, Data: bytes.Clone(e.Data), Metadata: bytes.Clone(e.Metadata),
+		ID:       e.ID,
+		Type:     strings.Clone(e.Type),
+		JSON:     e.JSON,
+		Data:     bytes.Clone(e.Data),
+		Metadata: bytes.Clone(e.Metadata),
 	}
 	if stream, number, ok := parseLink(e.Type, e.Data); ok && scope.KindOf(stream).Treatment == scope.Projected && number != missingEventNumber {
 		m.raw = &rawLink{stream: stream, number: number}
@@ -84,7 +88,8 @@ func (k *parked) find(number int64) int {
 func (k *parked) hide(number int64) {
 	if n := k.find(number); n > 0 {
 		clear(k.messages[:n])
-		k.messages, k.changes = k.messages[n:], k.changes+1
+		k.messages = k.messages[n:]
+		k.changes++
 	}
 }
 

@@ -44,7 +44,8 @@ func (f *serverSource) readLinks(ctx context.Context, p *plan) error {
 		l.to = new(ParkedLink)
 		if len(page.Events) > 0 {
 			if e := page.Events[0].Event; e.Number == l.number && e.Type == streamcopy.LinkType {
-				l.to.Data, l.to.Metadata = string(e.Data), string(e.Metadata)
+				l.to.Data = string(e.Data)
+				l.to.Metadata = string(e.Metadata)
 			}
 		}
 		return nil

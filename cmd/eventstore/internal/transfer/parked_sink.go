@@ -62,7 +62,8 @@ func (t *serverSink) storeParked(ctx context.Context, p *plan, c *groupCopy, sou
 
 	unused := len(source.messages)+len(to.messages) == 0 && (source.Soft || to.Soft || streamcopy.SameRules(metadata, to.Metadata) && first == to.Last+1)
 	if !unused && (len(lacking) > 0 || first > to.Last+1 || !streammeta.Same(metadata, to.Metadata)) {
-		c.record.FirstParked, c.record.LastParked = first, max(first-1, to.Last)+int64(len(lacking))
+		c.record.FirstParked = first
+		c.record.LastParked = max(first-1, to.Last) + int64(len(lacking))
 		if len(source.messages) > 0 {
 			c.record.LastParkedID = source.messages[len(source.messages)-1].ID
 		}
@@ -81,7 +82,8 @@ func (t *serverSink) storeParked(ctx context.Context, p *plan, c *groupCopy, sou
 		}
 	}
 
-	c.stored, c.changes = source, [2]int{source.changes, to.changes}
+	c.stored = source
+	c.changes = [2]int{source.changes, to.changes}
 	return nil
 }
 
@@ -90,10 +92,11 @@ func (t *serverSink) storeParked(ctx context.Context, p *plan, c *groupCopy, sou
 func (t *serverSink) findLast(ctx context.Context, name string, to *parked) error {
 	filler := eventstore.EventData{ID: uuid.New(), Type: scope.FillerType}
 	written, err := t.AppendOne(ctx, name, eventstore.Any, filler)
-	if err == nil {
-		to.add(&eventstore.Event{Number: int64(written.Last), ID: filler.ID, Type: filler.Type}, false)
+	if err != nil {
+		return err
 	}
-	return err
+	to.add(&eventstore.Event{Number: int64(written.Last), ID: filler.ID, Type: filler.Type}, false)
+	return nil
 }
 
 // writeParked writes a parked stream on the target: its metadata, filler events up to the number first, and then the

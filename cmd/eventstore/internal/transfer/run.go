@@ -36,7 +36,12 @@ type plan struct {
 
 // Run is [streamcopy.Plan.Run] with groups.
 func Run(ctx context.Context, job Job) (streamcopy.Report, error) {
-	p := &plan{Plan: streamcopy.NewPlan(job.Options), toHTTP: job.ToHTTP, copiesGroups: job.Groups, names: make(nameIndex)}
+	p := &plan{
+		Plan:         streamcopy.NewPlan(job.Options),
+		toHTTP:       job.ToHTTP,
+		copiesGroups: job.Groups,
+		names:        make(nameIndex),
+	}
 	p.SummarizeGroups = p.summarizeGroups
 	return p.Run(ctx, job.From(p), job.To(p))
 }
