@@ -79,7 +79,8 @@ func endOf(ctx context.Context, s streamcopy.Server, stream string) (eventstore.
 		return eventstore.After(page.Last), err
 	}
 
-	// The stream looks empty, but its metadata may hide every event. Not every user may read the metadata.
+	// The stream looks empty, but its metadata may hide every event. Ignore errors, because not every user may read
+	// the metadata.
 	metadata, _ := s.Last(ctx, streammeta.Prefix+stream)
 	if metadata.Event == nil {
 		return eventstore.Start, nil
@@ -136,7 +137,7 @@ func Translate(ctx context.Context, to, from streamcopy.Server, selection scope.
 	}
 
 	// Some events seem to be repeated. Either the order differs, or the source's projection skipped or lost links that
-	// the target has. The reader is already past the events of those links in $all, so count them as handled.
+	// the target has. In the second case, the reader is past their events in $all, so count those events as handled.
 	handledInAll, _, err := readHandled(ctx, from, &selection, eventstore.AllStreams, eventstore.AfterPosition(lastLink.position))
 	if errors.Is(err, eventstore.ErrAccessDenied) {
 		return result, nil

@@ -50,8 +50,8 @@ func (r eventRef) isOptional() bool { return r.mustDeliver() && r.kind != refEve
 
 func (r eventRef) isHardDelete() bool { return r.kind == refDelete && r.number == hardDelete }
 
-// mapKey returns the ref in a form that does not depend on where a read started. It drops the linkID of a numbered
-// link, because that ID includes a count of earlier links.
+// mapKey returns the ref for use as a map key. It drops the linkID of a numbered link, because that ID includes a count
+// of earlier links, which depends on where the read started.
 func (r eventRef) mapKey() eventRef {
 	if r.kind == refAppLink {
 		r.linkID = ""

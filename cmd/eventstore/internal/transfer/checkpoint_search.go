@@ -100,7 +100,7 @@ func (x *search) visit(e *entry) {
 	x.seen.add(ref)
 
 	mustDeliver := ref.mustDeliver()
-	// If both servers have the same order, a handled link proves that the reader is past all earlier links.
+	// With the same order on both servers, a handled link to a copied event shows that all earlier links were passed.
 	var inOrder, provesEarlier bool
 	if p := x.plan; p != nil {
 		mustDeliver = mustDeliver && !p.isLeftover(e, ref)

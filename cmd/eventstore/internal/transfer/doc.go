@@ -36,9 +36,9 @@
 //
 // # Verification
 //
-// The comparison shares no state with the copy. With --follow, it runs in full before the line "The copy
-// has caught up". Each later round covers only what has been written to either server since, and the final round adds
-// the groups. These differences are allowed:
+// The comparison shares no state with the copy. With --follow, it runs in full before the line
+// "The copy has caught up". Each later round covers only what has been written to either server since, and the final
+// round adds the groups. These differences are allowed:
 //
 //   - Events: hidden ones, and those that $maxAge removed earlier in the source. All other events must have the same
 //     number, ID, type, JSON flag, data and metadata, and the stream the same last event number and kind of delete.

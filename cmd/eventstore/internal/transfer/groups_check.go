@@ -141,8 +141,8 @@ func (t *serverSink) leftovers(p *plan) (list []*groupCopy) {
 	return list
 }
 
-// removes reports whether to delete a group from the target because it no longer exists in the source. Only an unused
-// group that an earlier run copied from the same source is deleted.
+// removes reports whether to delete a group, or its leftover streams, from the target because the source no longer has
+// the group. Only an unused group that an earlier run copied from the same source is deleted.
 func (t *serverSink) removes(p *plan, c *groupCopy) bool {
 	fromSameSource := c.inspected && c.recorded && t.source != uuid.Nil && c.record.Source == t.source
 	if p.InUse || !fromSameSource || c.used(nil) {
@@ -290,7 +290,8 @@ func (t *serverSink) checkFilter(ctx context.Context, _ *plan, g *group) error {
 	})
 }
 
-// checkProjection verifies that the target's system projections will fill the group's stream as the source's do.
+// checkProjection checks whether the target's system projections will fill the group's stream as the source's do. It
+// may only add a note if the target does not report their state, or if the group can wait for them to start.
 func (t *serverSink) checkProjection(ctx context.Context, p *plan, g *group) error {
 	if scope.KindOf(g.Stream).Treatment != scope.Projected {
 		return nil

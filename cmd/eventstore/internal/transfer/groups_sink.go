@@ -240,7 +240,7 @@ func (t *serverSink) deleteGroup(ctx context.Context, c *groupCopy) error {
 	}
 	c.group = nil
 
-	// The server replies before it has deleted the group's streams, so poll until the parked messages are gone.
+	// The server can reply before it has deleted the group's streams, so poll until the parked messages are gone.
 	for deadline := time.Now().Add(streamcopy.CallTimeout); ; {
 		if err := t.inspectGroup(ctx, c); err != nil || len(c.parked.messages) == 0 {
 			c.record.Starts = nil

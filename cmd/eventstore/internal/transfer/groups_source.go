@@ -251,7 +251,8 @@ func (f *serverSource) collectGroups(ctx context.Context, p *plan) error {
 	return f.readLinks(ctx, p)
 }
 
-// checkReplayed marks a group as failed if it has unfinished replayed messages, because a copy would lose them.
+// checkReplayed marks a group as failed if it has unfinished replayed messages, because a copy would lose them. If the
+// source cannot report whether they are finished, the group gets a note instead.
 func (f *serverSource) checkReplayed(ctx context.Context, g *group) error {
 	if g.parked == nil || g.parked.FirstByRules() <= 0 {
 		return nil
