@@ -74,7 +74,8 @@ func (t *translation) splitArgs() (own []string, vendor bool) {
 	vendor = len(t.settings) > 0
 	insecure, stray := false, false
 	for _, f := range readFlags(t.Args) {
-		ours := slices.Contains(t.ServeFlags, f.name) && (f.name != "--log" || slices.Contains([]string{"text", "json", "off"}, f.value))
+		isVendorLog := f.name == "--log" && !slices.Contains([]string{"text", "json", "off"}, f.value)
+		ours := slices.Contains(t.ServeFlags, f.name) && !isVendorLog
 		shared := ours && rowOf(f.key()) != nil && rowOf(f.key()).effect == supported
 		if ours {
 			t.serve[f.name] = f.value

@@ -67,7 +67,8 @@ func (r *State) state() (streamcopy.State, error) {
 	s.Hard = r.Deleted == "hard"
 
 	m := streamcopy.RulesOf(s.Metadata)
-	invalidDelete := r.Deleted != "" && (r.First <= r.Last || !s.Soft && !s.Hard)
+	unknownKind := !s.Soft && !s.Hard
+	invalidDelete := r.Deleted != "" && (r.First <= r.Last || unknownKind)
 	metadataDisagrees := (s.Soft && !m.SoftDeleted()) || (r.Deleted == "" && m.TruncateBefore == streammeta.Deleted)
 	switch {
 	case r.Stream == "":

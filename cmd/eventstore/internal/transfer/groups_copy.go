@@ -171,8 +171,11 @@ func (t *serverSink) decide(p *plan, c *groupCopy, g *group) (action, error) {
 
 	// Find out whether an update would fail to make the group match. A server ignores a new start position once the
 	// group has a checkpoint, and a filtered group can store a checkpoint at any time.
-	cannotUpdate := c.hasCheckpoint || c.group.Filter.String() != g.Where.String() || g.Where != nil && c.createdByCopy() ||
-		g.Strategy == pinnedByCorrelation && !t.Client.Transport().Protocol().UpdatesAnyStrategy
+	mayIgnoreStart := c.hasCheckpoint || (g.Where != nil && c.createdByCopy())
+	filterDiffers := c.group.Filter.String() != g.Where.String()
+	cannotSetStrategy := g.Strategy == pinnedByCorrelation && !t.Client.Transport().Protocol().UpdatesAnyStrategy
+	cannotUpdate := mayIgnoreStart || filterDiffers || cannotSetStrategy
+
 	switch {
 	case p.InUse:
 		return keep, nil

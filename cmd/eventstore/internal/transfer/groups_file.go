@@ -123,12 +123,17 @@ func (t *fileSink) addGroup(g *group, handled *Handled) error {
 	record.Handled = parts[0].Handled
 	record.Parked = parts[0].Parked
 	t.counted.Groups++
-	err := t.add(&Record{Group: &record})
-	for i := 1; err == nil && i < len(parts); i++ {
-		t.counted.More++
-		err = t.add(&Record{More: &parts[i]})
+	if err := t.add(&Record{Group: &record}); err != nil {
+		return err
 	}
-	return err
+
+	for i := 1; i < len(parts); i++ {
+		t.counted.More++
+		if err := t.add(&Record{More: &parts[i]}); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // addParked writes the parked messages of a group as a stream.
@@ -147,13 +152,14 @@ func (t *fileSink) addParked(g *group) error {
 		r.MetadataBase64 = nil
 	}
 	t.counted.Streams++
-	err := t.add(&Record{State: r})
+	if err := t.add(&Record{State: r}); err != nil {
+		return err
+	}
 
-	for i := 0; err == nil && i < len(k.messages); i++ {
-		m := k.messages[i]
+	for i, m := range k.messages {
 		m.number = first + int64(i)
 		t.counted.Events++
-		err = t.add(&Record{Event: &eventstore.Event{
+		err := t.add(&Record{Event: &eventstore.Event{
 			Stream:   r.Stream,
 			Number:   m.number,
 			ID:       m.ID,
@@ -163,8 +169,11 @@ func (t *fileSink) addParked(g *group) error {
 			Metadata: m.Metadata,
 			Created:  m.created,
 		}})
+		if err != nil {
+			return err
+		}
 	}
-	return err
+	return nil
 }
 
 // fileGroups collects the groups of a file.

@@ -155,7 +155,8 @@ func (t *serverSink) prepareGroups(ctx context.Context, p *plan, last bool) (map
 		}
 
 		untranslated := func(m *message) bool { return m.raw != nil && m.raw.to != nil && m.raw.copied == nil }
-		belongsToTarget := what == keep && (c.used(g.parked) || p.InUse && !c.recorded)
+		foreignInUse := p.InUse && !c.recorded
+		belongsToTarget := what == keep && (c.used(g.parked) || foreignInUse)
 		awaitsLinks := g.parked != nil && slices.ContainsFunc(g.parked.messages, untranslated)
 		if belongsToTarget || awaitsLinks {
 			return nil

@@ -300,9 +300,13 @@ func (f *serverSource) newGroup(p *plan, list string, l *listedGroup) *group {
 		g.parked = &f.streams[parked].parked
 	}
 
-	if s == nil || s.checkpoint == "" || !isHidden(name) && s.FirstByRules() > s.Last {
+	if s == nil || s.checkpoint == "" {
 		return g
 	}
+	if !isHidden(name) && s.FirstByRules() > s.Last { // the stream's metadata hides the checkpoint
+		return g
+	}
+
 	at, err := storedCheckpoint(s.checkpoint)
 	if err == nil && !at.IsStart() {
 		g.at = at
@@ -377,10 +381,10 @@ func (f *serverSource) resolveStart(ctx context.Context, p *plan, g *group, l *l
 		}
 	default:
 		end, err := endOf(ctx, f.Server, g.Stream)
-		if err == nil {
-			g.fail(badCheckpoint(g, checkEnd(g.Stream, g.at, end)))
+		if err != nil {
+			return err
 		}
-		return err
+		g.fail(badCheckpoint(g, checkEnd(g.Stream, g.at, end)))
 	}
 	return nil
 }

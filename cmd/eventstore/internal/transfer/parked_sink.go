@@ -60,8 +60,11 @@ func (t *serverSink) storeParked(ctx context.Context, p *plan, c *groupCopy, sou
 	}
 	metadata := source.metadataTruncatedBefore(first)
 
-	unused := len(source.messages)+len(to.messages) == 0 && (source.Soft || to.Soft || streamcopy.SameRules(metadata, to.Metadata) && first == to.Last+1)
-	if !unused && (len(lacking) > 0 || first > to.Last+1 || !streammeta.Same(metadata, to.Metadata)) {
+	bothEmpty := len(source.messages)+len(to.messages) == 0
+	equivalent := first == to.Last+1 && streamcopy.SameRules(metadata, to.Metadata)
+	unused := bothEmpty && (source.Soft || to.Soft || equivalent)
+	differs := len(lacking) > 0 || first > to.Last+1 || !streammeta.Same(metadata, to.Metadata)
+	if !unused && differs {
 		c.record.FirstParked = first
 		c.record.LastParked = max(first-1, to.Last) + int64(len(lacking))
 		if len(source.messages) > 0 {
