@@ -20,10 +20,10 @@ import (
 const DefaultStalledAfter = time.Minute
 
 const (
-	checkLimit  = 15 * time.Second // after it, a check reports what it has
-	scanLimit   = time.Second      // for counting the events of one consumer
-	scansLimit  = 6 * time.Second  // after this part of a check, each count reads only one page
-	maxRequests = 32               // at the same time
+	checkLimit  = 15 * time.Second // a check stops after this long and reports what it has found
+	scanLimit   = time.Second      // the time allowed for counting one consumer's waiting events
+	scansLimit  = 6 * time.Second  // once a check has run this long, each count reads only one page
+	maxRequests = 32               // limits the concurrent requests of a check
 )
 
 // Server describes how to reach the server to check.
@@ -51,36 +51,37 @@ type Checker struct {
 	Listeners []string
 
 	once sync.Once
-	turn chan struct{} // holds a value while a check runs, which then owns the fields below
+	turn chan struct{} // a lock that a running check holds; it guards the fields below
 
 	history  history
 	search   search
-	noGossip time.Time // when a single node last left a request for gossip unanswered
+	noGossip time.Time // when a gossip request to a standalone server last timed out
 }
 
-// check is one call of Check or CheckListener.
+// check holds the state of one call to Check or CheckListener.
 type check struct {
 	*Checker
 	Server
 
-	named []string // the streams of the listeners to check; empty to search for them
+	named []string // the streams of the listeners to check; if it is empty, we search the log for listeners
 	began time.Time
-	slots chan struct{} // holds a value for each running request
+	slots chan struct{} // a semaphore that limits concurrent requests
 
 	mu       sync.Mutex
 	report   Report
-	unknown  map[string][]string // the names of the items for which something is not known, by the text of the note
-	rejected error               // the server does not accept the login
+	unknown  map[string][]string // maps a note such as "The lag of %s is unknown" to the items it is about
+	rejected error               // set if the server has rejected the credentials
 }
 
 // Check returns the current state of a server. It takes about 3 s if it has to watch a consumer for progress, and at
-// most 15 s. It returns an error only if ctx is done or the credentials are rejected; other failures are part of the
-// report.
+// most 15 s, not counting the wait for a concurrent check. It returns an error only if ctx is done or the credentials
+// are rejected; other failures are part of the report.
 func (c *Checker) Check(ctx context.Context, s Server) (Report, error) {
 	return c.inTurn(ctx, s, func(ctx context.Context, k *check) { k.run(ctx) })
 }
 
-// inTurn calls run when no other check runs, with the time limit of a check. It returns what run has found.
+// inTurn runs one check with a timeout and returns its report. It first waits for any other check to finish, because
+// all checks of a Checker update the same state.
 func (c *Checker) inTurn(ctx context.Context, s Server, run func(context.Context, *check)) (Report, error) {
 	c.once.Do(func() { c.turn = make(chan struct{}, 1) })
 	select {
@@ -89,8 +90,10 @@ func (c *Checker) inTurn(ctx context.Context, s Server, run func(context.Context
 	case <-ctx.Done():
 		return Report{}, ctx.Err()
 	}
+
 	k := &check{Checker: c, Server: s, named: c.Listeners, began: time.Now(), slots: make(chan struct{}, maxRequests), unknown: map[string][]string{}}
 	c.history.forgetOld()
+
 	limited, cancel := context.WithTimeout(ctx, checkLimit)
 	defer cancel()
 	run(limited, k)
@@ -100,6 +103,7 @@ func (c *Checker) inTurn(ctx context.Context, s Server, run func(context.Context
 	if k.rejected != nil {
 		return Report{}, k.rejected
 	}
+
 	for text, names := range k.unknown {
 		k.note(text, listOf(names))
 	}
@@ -121,6 +125,7 @@ func (k *check) run(ctx context.Context) {
 			k.report.Incomplete = true
 		}
 	}()
+
 	if leader, err := k.Admin(ctx); err == nil {
 		parts.Go(func() { k.checkNodes(ctx, leader) })
 		parts.Go(func() { k.checkGroups(ctx, leader) })
@@ -132,12 +137,14 @@ func (k *check) run(ctx context.Context) {
 	k.checkListeners(ctx, projections)
 }
 
-// checkWithoutLeader checks the nodes after Admin has failed. It reports whether streams can be read.
+// checkWithoutLeader checks the nodes through any reachable node, for when we cannot connect to the leader's HTTP API.
+// It returns false if the cluster has no leader, in which case streams cannot be read either.
 func (k *check) checkWithoutLeader(ctx context.Context, cause error) bool {
 	var node *admin.Admin
 	if k.AnyNode != nil {
-		node, _ = k.AnyNode(ctx) // cause says why it fails
+		node, _ = k.AnyNode(ctx) // if this fails too, we report the original error
 	}
+
 	switch {
 	case node == nil:
 		k.fail("Nodes, groups and projections", cause)
@@ -164,9 +171,10 @@ func (k *check) note(format string, args ...any) {
 	k.report.Notes = append(k.report.Notes, fmt.Sprintf(format, args...))
 }
 
-// fail notes that whole parts, such as "Groups", were not checked.
+// fail marks the report as incomplete, and adds a note that parts of the server, such as "Groups", were not checked.
 func (k *check) fail(parts string, err error) {
 	k.note("%s were not checked: %v.", parts, err)
+
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	k.report.Incomplete = true
@@ -175,13 +183,16 @@ func (k *check) fail(parts string, err error) {
 	}
 }
 
-// noteUnknown notes that something, such as "The lag", is not known for an item. Items with the same reason share a note.
+// noteUnknown adds a note to the report that a value of an item, such as "The lag", could not be determined. Items that
+// lack the same value for the same reason are listed in one note.
 func (k *check) noteUnknown(what string, item *Item, err error) {
-	for op := (*eventstore.OpError)(nil); errors.As(err, &op); { // it has the stream, which differs between the items
+	// Strip the stream name from the error. Otherwise, each item would get a note of its own.
+	for op := (*eventstore.OpError)(nil); errors.As(err, &op); {
 		err = op.Err
 	}
 	text := fmt.Sprintf("%s of %%s is unknown: %s.", what, strings.ReplaceAll(err.Error(), "%", "%%"))
 	name := string(item.Kind) + " " + strconv.Quote(item.Name)
+
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	if !slices.Contains(k.unknown[text], name) {
@@ -199,14 +210,14 @@ func listOf(names []string) string {
 
 var errNoClient = errors.New("there is no connection to the server")
 
-// limited calls f when fewer than maxRequests others run.
+// limited calls f once a request slot is free, so that a check does not flood the server.
 func (k *check) limited(f func()) {
 	k.slots <- struct{}{}
 	defer func() { <-k.slots }()
 	f()
 }
 
-// each calls f for all elements at the same time, and waits.
+// each calls f concurrently for all elements of list, and waits for the calls to return.
 func each[T any](list []T, f func(*T)) {
 	var running sync.WaitGroup
 	for i := range list {
@@ -215,12 +226,12 @@ func each[T any](list []T, f func(*T)) {
 	running.Wait()
 }
 
-// readOptions returns the options for a read without resolving links.
+// readOptions returns options that make a read use the check's credentials and leave links unresolved.
 func (k *check) readOptions(more ...eventstore.ReadOption) []eventstore.ReadOption {
 	return append(more, eventstore.Options(k.CallOptions...), eventstore.RawLinks())
 }
 
-// count counts waiting events within the limits of a check.
+// count counts the events that are waiting for a consumer. If it runs out of time, the result is a lower bound.
 func (k *check) count(ctx context.Context, q backlog.Query) (backlog.Backlog, error) {
 	if k.Client == nil {
 		return backlog.Backlog{}, errNoClient

@@ -14,27 +14,27 @@ import (
 )
 
 const (
-	failuresLimit = 2 * time.Second // for reading the failures of one listener
-	maxFailures   = 1000            // that are read
-	shownFailures = 10              // of an item, and as many causes
+	failuresLimit = 2 * time.Second // the time allowed for reading one listener's failure records
+	maxFailures   = 1000            // we read at most this many failure records per listener
+	shownFailures = 10              // an Item lists at most this many failures, and as many causes
 )
 
-// stuck is the kind of the failure at which a listener waits.
+// stuck is the Failure.Kind of an event that blocks a listener, because the handler fails or hangs on it.
 const stuck = "stuck"
 
-// heldInPartition is between the stream of a listener's failures and the number of a partition, in the name of the stream that
-// lists the events which that partition holds.
+// heldInPartition is part of the name of the stream that lists a partition's held events. The full name is the
+// listener's stream of skipped events, then this string, then the partition number.
 const heldInPartition = "/held/partition-"
 
-// Failure is an event that a listener has not handled, or another error of it.
+// Failure is an event that a listener has not handled, or an error of the listener that is not about an event.
 type Failure struct {
 	Kind  string `json:"kind"`            // "stuck", "held", "skipped", "parked", or "error" if it concerns no event
 	Event string `json:"event,omitempty"` // such as "3@order-2"
-	Key   string `json:"key,omitempty"`   // that is held from Event on
+	Key   string `json:"key,omitempty"`   // the key whose events are held, starting with Event
 	Error string `json:"error"`
 }
 
-// addFailure adds a failure as it is stored to the first ones, and counts it for its cause.
+// addFailure adds a failure to the report. Only the first few are listed individually, but all are counted by cause.
 func (r *ListenerReport) addFailure(kind string, e *FailedEvent, err string) {
 	if len(r.Failures) < shownFailures {
 		r.Failures = append(r.Failures, Failure{kind, fmt.Sprintf("%.200s", e.Name), fmt.Sprintf("%.200s", e.Key), fmt.Sprintf("%.500s", err)})
@@ -42,8 +42,8 @@ func (r *ListenerReport) addFailure(kind string, e *FailedEvent, err string) {
 	r.addCause(kind, e, err)
 }
 
-// checkFailures adds the error of a listener, and the events that it has set aside. It reads those from their stream, so that they
-// disappear as soon as they are handled.
+// checkFailures adds a listener's current error and its held, skipped and parked events to the report. It reads these
+// events from the failure stream on every check, so that they leave the report as soon as they are handled.
 func (k *check) checkFailures(ctx context.Context, r *ListenerReport, d *checkpoints.Listener) (found finding) {
 	if d.Stuck != "" {
 		r.addFailure(stuck, &FailedEvent{Name: d.Stuck}, d.Error)
@@ -53,8 +53,10 @@ func (k *check) checkFailures(ctx context.Context, r *ListenerReport, d *checkpo
 	if d.Failures == "" {
 		return found
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, failuresLimit)
 	defer cancel()
+
 	var read, events int64
 	for f, err := range k.failuresOf(ctx, d) {
 		read++
@@ -69,6 +71,7 @@ func (k *check) checkFailures(ctx context.Context, r *ListenerReport, d *checkpo
 			k.noteUnknown("The number of failed events", &r.Item, err)
 			break
 		}
+
 		if f.Listener != d.Name {
 			continue
 		}
@@ -80,6 +83,7 @@ func (k *check) checkFailures(ctx context.Context, r *ListenerReport, d *checkpo
 		}
 		r.addFailure(found.verdict, failedEvent(&f, d), f.Error)
 	}
+
 	if events > 0 {
 		r.Parked = &events
 		r.ParkedIsLowerBound = r.FailuresErr != nil
@@ -87,8 +91,7 @@ func (k *check) checkFailures(ctx context.Context, r *ListenerReport, d *checkpo
 	return found
 }
 
-// failuresOf returns the failures in the stream of a listener's policy. One that parks events may also still hold keys from a release
-// with another policy, which are listed elsewhere. Those are left out for a user who may read only the parked ones.
+// failuresOf iterates over the records of the events that a listener has held, skipped or parked.
 func (k *check) failuresOf(ctx context.Context, d *checkpoints.Listener) iter.Seq2[listener.Failure, error] {
 	options := eventstore.Options(k.CallOptions...)
 	ofPolicy := listener.Failures(ctx, k.Client, d.Failures, options)
@@ -96,12 +99,16 @@ func (k *check) failuresOf(ctx context.Context, d *checkpoints.Listener) iter.Se
 	if d.Failures == skipped {
 		return ofPolicy
 	}
+
 	return func(yield func(listener.Failure, error) bool) {
 		for f, err := range ofPolicy {
 			if !yield(f, err) {
 				return
 			}
 		}
+
+		// A listener that now parks events may still hold keys from a deployment with another policy. Held keys are
+		// listed in a separate stream, which we omit if the user may not read it.
 		for f, err := range listener.Failures(ctx, k.Client, skipped, options) {
 			if errors.Is(err, eventstore.ErrAccessDenied) {
 				return
@@ -117,10 +124,11 @@ func (k *check) failuresOf(ctx context.Context, d *checkpoints.Listener) iter.Se
 func failedEvent(f *listener.Failure, d *checkpoints.Listener) *FailedEvent {
 	e := &FailedEvent{Name: fmt.Sprintf("%d@%s", f.Number, f.Stream), Key: f.Key, Held: f.Held}
 	target := f.Event.Event
-	if target != nil { // the listener may have received a link to it
+	if target != nil { // name the event itself, even if the listener received a link to it
 		e.Name = fmt.Sprintf("%d@%s", target.Number, target.Stream)
 		e.Created = target.Created
 	}
+
 	partition, hasPartition := strings.CutPrefix(f.Event.Link.Stream, listener.SkippedStream(d.Name)+heldInPartition)
 	if hasPartition {
 		e.Partition = partition

@@ -20,6 +20,7 @@ func (k *check) checkGroups(ctx context.Context, a *admin.Admin) {
 	if k.Client != nil {
 		a = a.WithClient(k.Client, k.CallOptions...)
 	}
+
 	groups, err := a.Groups(ctx)
 	if err != nil {
 		k.fail("Groups", err)
@@ -33,6 +34,7 @@ func (k *check) checkGroup(ctx context.Context, a *admin.Admin, g *admin.Group) 
 	if hasConsumers(g) && s.mayWait() {
 		k.limited(func() { s.progressed = k.checkpointTime(ctx, g) })
 	}
+
 	p := keepsUp
 	if hasConsumers(g) {
 		p = k.watch(ctx, &s, func() bool {
@@ -45,6 +47,7 @@ func (k *check) checkGroup(ctx context.Context, a *admin.Admin, g *admin.Group) 
 			return true
 		})
 	}
+
 	item := s.Item
 	if item.Parked == nil {
 		k.noteUnknown("The number of parked messages", &item, errUnreadable)
@@ -52,11 +55,13 @@ func (k *check) checkGroup(ctx context.Context, a *admin.Admin, g *admin.Group) 
 	if *item.Lag > 0 && item.OldestWaiting.IsZero() {
 		k.noteUnknown("The age of the waiting events", &item, errUnreadable)
 	}
+
 	judgeGroup(&item, g, p)
 	return item
 }
 
-// hasConsumers also counts consumers that take messages over HTTP, and have no connection.
+// hasConsumers reports whether any consumer is using the group. HTTP consumers have no connection, so messages in
+// flight count too.
 func hasConsumers(g *admin.Group) bool { return g.Connections > 0 || g.InFlight > 0 }
 
 func judgeGroup(item *Item, g *admin.Group, p pace) {
@@ -73,6 +78,7 @@ func judgeGroup(item *Item, g *admin.Group, p pace) {
 	case item.Parked == nil && item.Verdict == OK:
 		item.set(Unknown, false, "It is keeping up, but its parked messages could not be counted; run the check as an administrator.")
 	}
+
 	if item.Filter != "" {
 		if item.Verdict == OK {
 			item.Verdict = Filtered
@@ -81,12 +87,14 @@ func judgeGroup(item *Item, g *admin.Group, p pace) {
 	}
 }
 
+// groupSample extracts a group's lag and progress counters from the statistics that the server reports.
 func groupSample(g *admin.Group) sample {
 	lag, consumers := g.Lag(), g.Connections
 	s := sample{counters: map[string]int64{}, Item: Item{
 		Kind: Group, Name: g.Name, Stream: g.Stream, Filter: g.Filter, Consumers: &consumers,
 		Lag: &lag, LagIsLowerBound: g.LagIsLowerBound(), OldestWaiting: g.OldestWaiting,
 	}}
+
 	if n, ok := g.Parked(); ok {
 		s.Parked = &n
 	}
@@ -95,8 +103,9 @@ func groupSample(g *admin.Group) sample {
 	} else if ok {
 		s.LagAtMost = &most
 	}
+
 	s.deliveries, s.perCheckpoint = g.Processed, math.MaxInt64
-	if c := &g.Settings; g.Filter == "" { // otherwise the checkpoint also moves without the consumers
+	if c := &g.Settings; g.Filter == "" { // with a filter, the checkpoint moves even if no consumer works
 		s.counters["checkpoint"] = counterOf(g.Checkpoint)
 		switch {
 		case c.CheckpointAfter > 0 && c.CheckpointAfter < watchTime:
@@ -105,27 +114,31 @@ func groupSample(g *admin.Group) sample {
 			s.perCheckpoint = int64(c.MaxCheckpoint)
 		}
 	}
+
 	if strings.Contains(g.Status, "Live") && g.Stream != eventstore.AllStreams && !s.LagIsLowerBound {
 		s.counters["finished"], s.perCheckpoint = g.LastKnown-lag, 0
 	}
 	return s
 }
 
-// checkpointTime returns when a group last stored its checkpoint, or zero.
+// checkpointTime returns when a group last stored its checkpoint, as evidence of progress. It returns zero if that time
+// is unknown, or if the group has a filter, which lets the checkpoint move without any consumer.
 func (k *check) checkpointTime(ctx context.Context, g *admin.Group) time.Time {
 	if k.Client == nil || g.Filter != "" {
 		return time.Time{}
 	}
+
 	e, err := k.Client.ReadEvent(ctx, groupconfig.CheckpointStream(g.Stream, g.Name), eventstore.End, k.readOptions()...)
 	if err != nil {
-		return time.Time{} // the group is watched instead
+		return time.Time{} // the caller watches the group for progress instead
 	}
 	return e.Original().Created
 }
 
 func groupAgain(ctx context.Context, a *admin.Admin, g *admin.Group) (admin.Group, error) {
 	now, err := a.Group(ctx, g.Stream, g.Name)
-	if errors.Is(err, admin.ErrNotFound) { // real servers have some names only in their list
+	// Real servers cannot look up some groups by name, although they list them, so fall back to the list.
+	if errors.Is(err, admin.ErrNotFound) {
 		all, _ := a.Groups(ctx)
 		if i := slices.IndexFunc(all, func(o admin.Group) bool { return o.Stream == g.Stream && o.Name == g.Name }); i >= 0 {
 			return all[i], nil

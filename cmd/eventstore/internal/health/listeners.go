@@ -20,21 +20,22 @@ import (
 var (
 	// patchStream matches the streams in which a patch saves its progress.
 	patchStream = regexp.MustCompile(`./patch(-until)?/.`)
-	// generationStream matches the streams of the generations of a feed. The stream in the first group has their lease.
+	// generationStream matches the checkpoint stream of one generation of a feed. The submatch is the feed's own
+	// stream, which stores the lease for all its generations.
 	generationStream = regexp.MustCompile(`(?s)^(.+)/\d+$`)
 )
 
-// stored is what the server has about a listener.
+// stored is the latest checkpoint or status report that a listener has written to the server.
 type stored struct {
 	checkpoints.Record
 
 	stream   string
-	written  time.Time // of the record, or of that with the lease
-	isLeased bool      // it takes a lease when it runs
-	feed     string    // the stream that has the lease, if it is a generation of a feed
+	written  time.Time // when the record was written; for a generation of a feed, when the feed's lease was
+	isLeased bool      // the listener acquires a lease when it runs
+	feed     string    // for a generation of a feed, the stream that stores the feed's lease
 }
 
-// isHeld reports whether an instance has the lease.
+// isHeld reports whether an instance of the listener holds an unexpired lease.
 func (l *stored) isHeld() bool {
 	return l.Lease != uuid.Nil && time.Since(l.written).Milliseconds() <= l.TTL
 }
@@ -43,10 +44,11 @@ func (l *stored) isReport() bool {
 	return l.Listener != nil && strings.HasPrefix(l.stream, checkpoints.ReportPrefix)
 }
 
-// isStopped reports whether no instance runs. A report cannot show that its instance was killed.
+// isStopped reports whether the record shows that no instance of the listener is running.
 func (l *stored) isStopped() bool {
 	d := l.Listener
 	switch {
+	// A report has no lease that could expire, so we cannot detect a killed instance here.
 	case l.isReport():
 		return d.State == checkpoints.Exited || d.State == checkpoints.Failed
 	case d != nil && d.Stuck != "" && d.State != checkpoints.Failed && time.Since(l.written) < standbyTurn:
@@ -55,17 +57,20 @@ func (l *stored) isStopped() bool {
 	return l.isLeased && !l.isHeld()
 }
 
-// standbyTurn is how long the lease of a stuck listener may be free, so that a standby can try.
+// standbyTurn is how long a stuck listener may leave its lease free before we call it stopped. It releases the lease on
+// purpose, so that a standby can try the event.
 const standbyTurn = 30 * time.Second
 
-// calmTime is how long a listener that keeps up can take to report its progress.
+// calmTime is the longest that a healthy, caught-up listener may take to report new progress.
 const calmTime = checkpoints.CalmReportInterval + 2*watchTime
 
-// isReplacedBy reports whether a listener has both a report and a checkpoint, and the other one is more recent.
+// isReplacedBy reports whether other is a more recent record of the same listener. A listener can have both a status
+// report and a checkpoint, and we want to list it only once.
 func (l *stored) isReplacedBy(other stored) bool { //nolint:gocritic // for slices.ContainsFunc
 	if l.isReport() == other.isReport() || l.Listener == nil || other.Listener == nil {
 		return false
 	}
+
 	isSame := l.Listener.Name == other.Listener.Name && l.Listener.Stream == other.Listener.Stream
 	lead := other.written.Sub(l.written) + time.Duration(other.TTL-l.TTL)*time.Millisecond
 	return isSame && cmp.Or(cmp.Compare(lead, 0), cmp.Compare(other.stream, l.stream)) > 0
@@ -76,11 +81,13 @@ func (k *check) checkListeners(ctx context.Context, projections []admin.Projecti
 		k.fail("Listeners", errNoClient)
 		return
 	}
+
 	streams, isSearched := slices.Clone(k.named), false
 	if len(streams) == 0 {
 		streams, isSearched = k.findListeners(ctx, projections)
 	}
 	slices.Sort(streams)
+
 	found := make([]stored, 0, len(streams))
 	for _, stream := range slices.Compact(streams) {
 		found = append(found, stored{stream: stream})
@@ -89,6 +96,7 @@ func (k *check) checkListeners(ctx context.Context, projections []admin.Projecti
 	if isSearched && !slices.ContainsFunc(found, func(l stored) bool { return !l.written.IsZero() }) {
 		k.report.Hint = "No listener reports to this server. To see one here, set Report in its listener.Config."
 	}
+
 	feeds := map[string]bool{}
 	for i := range found {
 		feeds[found[i].feed] = true
@@ -100,7 +108,8 @@ func (k *check) checkListeners(ctx context.Context, projections []admin.Projecti
 	})
 }
 
-// load reads a listener. If there is none, written stays zero.
+// load reads a listener's latest record into l. If the stream has no record, l.written stays zero. A failed read, or a
+// missing listener that the user asked for, is added to the report.
 func (k *check) load(ctx context.Context, l *stored) {
 	item := Item{Kind: Listener, Name: l.stream, CheckpointStream: l.stream}
 	switch err := k.read(ctx, l); {
@@ -117,27 +126,31 @@ func (k *check) load(ctx context.Context, l *stored) {
 	}
 }
 
-// read replaces l with what its stream has now, unless that fails.
+// read reloads l from its stream. If that fails, l is unchanged.
 func (k *check) read(ctx context.Context, l *stored) error {
 	own, err := k.readStream(ctx, l.stream)
+	// A generation of a feed has no lease of its own, so use the lease in the feed's stream.
 	if m := generationStream.FindStringSubmatch(l.stream); m != nil && err == nil && !own.written.IsZero() && !own.isLeased {
 		var feed stored
 		if feed, err = k.readStream(ctx, m[1]); feed.isLeased && feed.Checkpoint == nil {
 			own.feed, own.isLeased, own.written, own.Lease, own.Owner, own.TTL = m[1], true, feed.written, feed.Lease, feed.Owner, feed.TTL
 		}
 	}
+
 	if err == nil {
 		*l = own
 	}
 	return err
 }
 
+// readStream returns the latest listener record in a stream. Its written time is zero if there is no listener to show.
 func (k *check) readStream(ctx context.Context, stream string) (stored, error) {
 	l := stored{stream: stream}
 	page, err := k.Client.ReadPage(ctx, stream, eventstore.End, checkpoints.Kept, k.readOptions(eventstore.Backward())...)
 	if errors.Is(err, eventstore.ErrStreamNotFound) || errors.Is(err, eventstore.ErrStreamDeleted) {
 		return l, nil
 	}
+
 	for i := range page.Events {
 		r := decode(page.Events[i].Original())
 		if r == nil {
@@ -148,16 +161,19 @@ func (k *check) readStream(ctx context.Context, stream string) (stored, error) {
 		}
 		l.isLeased = l.isLeased || r.TTL > 0
 	}
+
 	if l.Checkpoint != nil && !l.isReport() {
-		state, notState := checkpoints.Decode(*l.Checkpoint) // the seat of an instance is no state
+		state, notState := checkpoints.Decode(*l.Checkpoint) // fails for the membership record of an instance
 		switch {
 		case notState == nil && !state.IsPartitioned():
-		case l.Listener != nil && slices.Contains(k.named, stream): // a listener with partitions always reports
+		// The user named a partitioned listener. These always write a status report, so read that instead.
+		case l.Listener != nil && slices.Contains(k.named, stream):
 			return k.readStream(ctx, checkpoints.ReportPrefix+l.Listener.Name)
 		default:
 			return stored{stream: stream}, err
 		}
 	}
+
 	if l.Listener == nil && !l.isLeased && (l.Checkpoint == nil || patchStream.MatchString(stream)) {
 		l.written = time.Time{}
 	}
@@ -173,40 +189,49 @@ func (k *check) checkListener(ctx context.Context, first stored) ListenerReport 
 			k.noteUnknown("The progress", &s.Item, err)
 			return false
 		}
-		if !now.written.IsZero() { // otherwise it was just removed
+		if !now.written.IsZero() { // keep the old record if the listener has just been deleted
 			*l, s = now, k.listenerSample(ctx, &now)
 		}
 		return true
 	}
+
 	k.limited(func() { s = k.listenerSample(ctx, l) })
-	handover := min(2*watchTime, k.stalledAfter()) // a standby needs time to get the lease, and then to report
+
+	// If the listener has only just stopped, give a standby time to acquire the lease and report, then look again.
+	handover := min(2*watchTime, k.stalledAfter())
 	left := min(handover-time.Since(l.written), handover)
 	if l.isStopped() && s.mayWait() && left > 0 && pause.For(ctx, left) == nil {
 		k.limited(func() { again() })
 	}
+
 	p := isUnclear
 	if s.Lag != nil && !l.isStopped() {
 		p = k.watch(ctx, &s, again)
 	}
+
 	r := ListenerReport{Item: s.Item}
 	var failures finding
 	if l.Listener != nil {
 		k.limited(func() { failures = k.checkFailures(ctx, &r, l.Listener) })
 		r.rankCauses()
 	}
+
 	judgeListener(&r.Item, l, p)
 	r.addFinding(failures)
 	if l.Listener != nil {
 		addProgress(&r.Item, l.Listener)
 	}
 	r.describe(l)
-	if d := l.Listener; d != nil && d.Picks && r.mayWait() { // the count includes events that the listener leaves out
+
+	// Our count includes events that the listener's Pick function would skip, so do not show it as the lag.
+	if d := l.Listener; d != nil && d.Picks && r.mayWait() {
 		r.Lag, r.LagIsLowerBound, r.OldestWaiting = nil, false, time.Time{}
 		k.noteUnknown("The lag", &r.Item, errors.New("only the listener knows which events its Pick function selects"))
 	}
 	return r
 }
 
+// listenerSample measures a listener's lag and progress. The lag is nil if it cannot be determined.
 func (k *check) listenerSample(ctx context.Context, l *stored) sample {
 	s := sample{Item: Item{Kind: Listener, Name: l.stream, CheckpointStream: l.stream}}
 	d := l.Listener
@@ -214,15 +239,18 @@ func (k *check) listenerSample(ctx context.Context, l *stored) sample {
 		k.noteUnknown("The lag", &s.Item, errors.New("the checkpoint does not record which stream it belongs to, as with older releases and chief"))
 		return s
 	}
+
 	s.Name, s.Stream, s.progressed = d.Name, d.Stream, d.Advanced
 	s.counters = map[string]int64{"position": counterOf(l.Reached())}
+
 	isRunning := l.isReport() || l.isHeld()
 	isCaughtUp := d.State == checkpoints.CaughtUp && isRunning && l.feed == ""
-	// Such a listener reports a lag or a problem at once, but its progress only from time to time.
+	// A listener reports lag and problems at once, but progress only periodically, so trust a recent healthy report.
 	isCalm := l.isReport() && d.Problem == "" && time.Since(l.written) < calmTime
-	isVouchedFor := d.Picks && l.isHeld() // it has just said so with its lease, and nobody else can count its events
+	// Only the listener knows which events its Pick function selects, so trust the state it wrote with a valid lease.
+	isVouchedFor := d.Picks && l.isHeld()
 	switch {
-	case d.State == checkpoints.Starting && l.Checkpoint == nil: // it may be a feed, whose generations have the checkpoints
+	case d.State == checkpoints.Starting && l.Checkpoint == nil: // may be a feed, whose generations hold the checkpoints
 		return s
 	case isVouchedFor && isCaughtUp, isCalm && isCaughtUp:
 		s.Lag = new(int64)
@@ -230,23 +258,27 @@ func (k *check) listenerSample(ctx context.Context, l *stored) sample {
 	case isCaughtUp:
 		s.progressed = l.written
 	}
+
 	q := d.Waiting(l.Position())
 	b, err := k.count(ctx, q)
 	if err == nil && b.Events == 0 && b.IsLowerBound && l.isReport() {
-		// An idle listener does not report the events that it leaves out, so those that wait can be far from its position.
+		// An idle listener does not report that it has passed filtered-out events, so its real backlog can be far
+		// beyond its reported position. Search again from the end.
 		q.Backward = true
 		b, err = k.count(ctx, q)
 		if b.Events == 0 {
 			s.progressed = time.Now()
 		}
 	}
+
 	mayBeLeftOut := d.Picks && isCaughtUp && b.Events > 0
 	switch {
 	case err != nil:
 		k.noteUnknown("The lag", &s.Item, err)
-	case mayBeLeftOut && time.Since(b.Oldest) < calmTime: // the report that passes them is not due yet
+	case mayBeLeftOut && time.Since(b.Oldest) < calmTime: // Pick may have skipped them; the next report will tell
 		s.Lag = new(int64)
-	case mayBeLeftOut && !d.ReportsLeftOut: // an earlier release stays silent about them, whether it is alive or dead
+	// Older releases never report progress past skipped events, even when healthy, so the lag stays unknown.
+	case mayBeLeftOut && !d.ReportsLeftOut:
 	default:
 		s.addBacklog(&b)
 	}

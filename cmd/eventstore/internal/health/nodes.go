@@ -15,11 +15,12 @@ import (
 	"github.com/goeventstore/eventstore/internal/protocol/gossipdoc"
 )
 
-// gossipLimit is how long a leader before version 21.2 gets to send gossip. It never does if it is a single node.
+// gossipLimit is how long we wait for gossip from a leader older than version 21.2. It is short because a standalone
+// server of that age never answers.
 const gossipLimit = time.Second
 
-// checkNodes adds the nodes that one of them knows, or that another one knows if it does not answer. It returns false if
-// they have no leader.
+// checkNodes adds the cluster's nodes to the report. It gets the list from the node behind a, or from another node if
+// there is no answer. It returns false only if the list shows that the cluster has no leader.
 func (k *check) checkNodes(ctx context.Context, a *admin.Admin) bool {
 	_, addr, _ := strings.Cut(a.URL(), "://")
 	members, err := k.members(ctx, a)
@@ -27,6 +28,7 @@ func (k *check) checkNodes(ctx context.Context, a *admin.Admin) bool {
 	if isSilent {
 		members = k.membersOfAnother(ctx, a)
 	}
+
 	switch {
 	case isSilent && len(members) > 0:
 		k.add(Item{Kind: Node, Name: addr, Verdict: Down, Problem: true, Detail: fmt.Sprintf("It does not answer (%v); restart it, or check its network.", err)})
@@ -37,6 +39,7 @@ func (k *check) checkNodes(ctx context.Context, a *admin.Admin) bool {
 		k.add(Item{Kind: Node, Name: addr, Verdict: OK, Detail: "It does not respond to gossip requests, which is normal for a standalone server before 21.2."})
 		return true
 	}
+
 	hasLeader := false
 	for i := range members {
 		hasLeader = hasLeader || members[i].Alive && gossipdoc.IsLeader(members[i].State)
@@ -45,6 +48,7 @@ func (k *check) checkNodes(ctx context.Context, a *admin.Admin) bool {
 			k.add(item)
 		}
 	}
+
 	if !hasLeader {
 		k.add(Item{
 			Kind: Node, Name: "cluster", Verdict: NoLeader, Problem: true,
@@ -54,11 +58,13 @@ func (k *check) checkNodes(ctx context.Context, a *admin.Admin) bool {
 	return hasLeader
 }
 
-// membersOfAnother returns the gossip of a node other than the silent one, or nothing.
+// membersOfAnother asks a second node for the cluster members, after the first did not answer. It returns nil if no
+// other node is available.
 func (k *check) membersOfAnother(ctx context.Context, silent *admin.Admin) []admin.Member {
 	if k.AnyNode == nil {
 		return nil
 	}
+
 	other, err := k.AnyNode(ctx)
 	if err != nil || other.URL() == silent.URL() {
 		return nil
@@ -67,18 +73,22 @@ func (k *check) membersOfAnother(ctx context.Context, silent *admin.Admin) []adm
 	return members
 }
 
-// members returns the gossip of a node, or nothing if it is a single node that sends none.
+// members asks a node for the members of its cluster. It returns nil for an old standalone server, which does not
+// answer gossip requests.
 func (k *check) members(ctx context.Context, a *admin.Admin) ([]admin.Member, error) {
 	info, err := a.Info(ctx)
 	if err != nil {
 		return nil, err
 	}
+
 	var major, minor int
-	_, _ = fmt.Sscanf(info.Version, "%d.%d", &major, &minor) // an unknown version counts as old
+	_, _ = fmt.Sscanf(info.Version, "%d.%d", &major, &minor) // a version that we cannot parse is treated as old
 	if major > 21 || major == 21 && minor >= 2 || info.State != "" && !gossipdoc.IsLeader(info.State) {
 		gossip, err := a.Gossip(ctx)
 		return gossip.Members, err
 	}
+
+	// This may be an old standalone server. Remember a timeout, so that not every check has to wait for it.
 	if time.Since(k.noGossip) < memoryTime {
 		return nil, nil
 	}

@@ -20,20 +20,20 @@ type ListenerReport struct {
 	Time  time.Time
 	Notes []string // what could not be checked, and why
 
-	IsReport   bool                  // its record comes from Config.Report, and not from a StreamStore
-	Written    time.Time             // of that record
-	Owner      string                // the instance that has written it, if the record names one
-	State      string                // at that time, such as "caught up"; empty if it is not known, or no longer true
-	Checkpoint eventstore.Checkpoint // how far it has got; with partitions, the slowest one
-	Partitions int                   // 0 if it has none, or an earlier release has written the record
+	IsReport   bool                  // the listener's record comes from Config.Report, not from a StreamStore
+	Written    time.Time             // when the record was written
+	Owner      string                // the instance that wrote the record, if known
+	State      string                // the recorded state, such as "caught up"; empty if unknown or outdated
+	Checkpoint eventstore.Checkpoint // the listener's position; with partitions, the slowest partition's
+	Partitions int                   // 0 without partitions, or if an older release wrote the record
 
-	AllCauses     []Cause // with their events
-	FailureStream string  // for listener.Failures, if its policy has one
-	FailuresErr   error   // why not all of those were read
+	AllCauses     []Cause // every error, each with its failed events
+	FailureStream string  // the stream to pass to listener.Failures; empty if the policy has none
+	FailuresErr   error   // set if not all failure records could be read
 }
 
-// CheckListener is like Check for the listener whose checkpoint or report is in a stream. Its error matches
-// eventstore.ErrStreamNotFound if the stream has neither. s.Client must not be nil.
+// CheckListener returns the state of the listener whose checkpoint or report is in stream, within the same time limit
+// as Check. Its error matches eventstore.ErrStreamNotFound if the stream has neither. s.Client must not be nil.
 func (c *Checker) CheckListener(ctx context.Context, s Server, stream string) (ListenerReport, error) {
 	var r ListenerReport
 	var readErr error
@@ -44,6 +44,7 @@ func (c *Checker) CheckListener(ctx context.Context, s Server, stream string) (L
 	if err != nil {
 		return ListenerReport{}, err
 	}
+
 	r.Time = report.Time
 	r.Notes = report.Notes
 	return r, readErr
@@ -60,22 +61,26 @@ func (k *check) checkOnly(ctx context.Context, stream string) (ListenerReport, e
 	if l.written.IsZero() {
 		return ListenerReport{}, fmt.Errorf("no listener has a report or a checkpoint in %.200q: %w", stream, eventstore.ErrStreamNotFound)
 	}
+
 	r := k.checkListener(ctx, l)
 	k.checkSource(ctx, &r.Item)
 	return r, nil
 }
 
-// checkSource is checkSources for an item whose report has no projections.
+// checkSource flags a consumer whose stream, such as $ce-order, stays empty because the system projection that writes
+// it has never run. It fetches the list of projections from the server.
 func (k *check) checkSource(ctx context.Context, item *Item) {
 	name := index.ProjectionOf(item.Stream)
 	if name == "" || item.Problem {
 		return
 	}
+
 	leader, err := k.Admin(ctx)
 	if err != nil {
 		k.fail("Projections", err)
 		return
 	}
+
 	list, isListed := k.listProjections(ctx, leader)
 	isInUse := slices.ContainsFunc(list, func(p admin.Projection) bool { return p.Name == name && !isUnused(&p) })
 	if isListed && !isInUse {
@@ -83,12 +88,13 @@ func (k *check) checkSource(ctx context.Context, item *Item) {
 	}
 }
 
-// describe adds what the record of a listener says.
+// describe copies the details of a listener's stored record into the report.
 func (r *ListenerReport) describe(l *stored) {
 	r.IsReport = l.isReport()
 	r.Written = l.written
 	r.Owner = l.Owner
 	r.State = l.state(r.Verdict)
+
 	switch {
 	case l.Listener != nil:
 		r.Checkpoint = checkpoints.WithoutSuffix(l.Position())
@@ -99,8 +105,8 @@ func (r *ListenerReport) describe(l *stored) {
 	}
 }
 
-// state also names the states for which a record has no word. It is empty if the record says that all is well, and the verdict
-// has disproved that.
+// state returns the listener's state for display. It derives "stopped", "stuck" and "working", which listeners do not
+// record themselves.
 func (l *stored) state(verdict string) string {
 	d := l.Listener
 	switch {
@@ -114,7 +120,7 @@ func (l *stored) state(verdict string) string {
 		return d.State
 	case d.State == "" && d.Stuck != "":
 		return stuck
-	case verdict == Stalled:
+	case verdict == Stalled: // the record says that all is well, but the check has found otherwise
 		return ""
 	}
 	return cmp.Or(d.State, "working")

@@ -10,36 +10,38 @@ import (
 )
 
 const (
-	// watchTime is how long a consumer is watched before it is called stalled. By default, a group stores its checkpoint every
-	// 2 s, and a listener every second.
+	// watchTime is how long we watch a consumer for progress before we call it stalled. It must cover one checkpoint
+	// interval, which by default is 2 s for a group and 1 s for a listener.
 	watchTime = 2500 * time.Millisecond
-	// memoryTime is how long a sample is compared with later ones. After that, a difference does not say when the progress was.
+	// memoryTime is how long a check's observations stay valid for later checks. Comparing with an older sample would
+	// show that a consumer made progress, but not whether it did so recently.
 	memoryTime = 30 * time.Second
 )
 
-// sample is one look at a consumer that should be working.
+// sample is a snapshot of the lag and progress of a consumer that should be running.
 type sample struct {
 	Item
 
-	counters   map[string]int64 // the consumer has made progress if one has grown that both samples have
-	progressed time.Time        // the last progress that the server knows of, or zero
+	counters   map[string]int64 // if any of these is higher than in the previous sample, the consumer made progress
+	progressed time.Time        // when the consumer last made progress according to the server, or zero
 
-	// A group counts its deliveries, with those that it repeats. Fewer than perCheckpoint of them may be progress. If
-	// twice as many do not move a counter, they are repetitions.
+	// deliveries is how many messages a group has delivered, including retries, and perCheckpoint is how many it may
+	// complete before its checkpoint moves. While no counter moves, fewer than perCheckpoint new deliveries may be
+	// progress. Once there are twice that many, we treat them as retries.
 	deliveries, perCheckpoint int64
 }
 
-// pace is the result of watching a consumer.
+// pace says whether a consumer keeps up with its stream.
 type pace int
 
 const (
-	keepsUp   pace = iota // no event has waited for StalledAfter
-	catchesUp             // events have waited that long, but the consumer makes progress
-	stalls                // events have waited that long, and it makes none
-	isUnclear             // it has made no progress while it was watched, but the age of the events is not known
+	keepsUp   pace = iota // no event is known to have waited for StalledAfter or longer
+	catchesUp             // events have waited too long, but the consumer is making progress
+	stalls                // events have waited too long, and the consumer is making no progress
+	isUnclear             // we saw no progress, but cannot tell whether events have waited too long
 )
 
-// history has the last sample of each consumer.
+// history remembers the latest sample of each consumer, so that the next sample can reveal progress.
 type history struct {
 	mu     sync.Mutex
 	tracks map[trackKey]track
@@ -53,10 +55,10 @@ type trackKey struct {
 type track struct {
 	counters    map[string]int64
 	deliveries  int64
-	baseline    int64     // the deliveries when a counter last grew
-	first, last time.Time // of the samples
-	progressed  time.Time // zero if no progress is known
-	delivered   time.Time // of the last deliveries that may be progress
+	baseline    int64     // the delivery count when a progress counter last grew
+	first, last time.Time // when the first and the latest sample were taken
+	progressed  time.Time // when the consumer last made progress; zero if unknown
+	delivered   time.Time // when we last saw deliveries that may be progress rather than retries
 }
 
 func (h *history) forgetOld() {
@@ -67,14 +69,17 @@ func (h *history) forgetOld() {
 	}
 }
 
+// add compares a sample with the consumer's previous sample to detect progress, and returns the updated history.
 func (h *history) add(s *sample) track {
 	h.mu.Lock()
 	defer h.mu.Unlock()
+
 	key, now := trackKey{s.Kind, s.Stream, s.Name, s.CheckpointStream}, time.Now()
 	t, isKnown := h.tracks[key]
 	if !isKnown {
 		t.first, t.deliveries, t.baseline = now, s.deliveries, s.deliveries
 	}
+
 	hasGrown := !s.mayWait()
 	for name, n := range s.counters {
 		before, ok := t.counters[name]
@@ -91,6 +96,7 @@ func (h *history) add(s *sample) track {
 	if s.progressed.After(t.progressed) {
 		t.progressed = s.progressed
 	}
+
 	t.counters, t.deliveries, t.last = s.counters, s.deliveries, now
 	if h.tracks == nil {
 		h.tracks = map[trackKey]track{}
@@ -99,8 +105,8 @@ func (h *history) add(s *sample) track {
 	return t
 }
 
-// watch finds out whether a consumer makes progress. If s and the earlier checks leave that open, it calls again to update s, at
-// most twice. again reports whether it has succeeded.
+// watch determines whether a consumer is keeping up, catching up or stalled. If s and the earlier checks are not enough
+// to decide, it waits and takes a new sample, at most twice. again must update s and report whether it succeeded.
 func (k *check) watch(ctx context.Context, s *sample, again func() bool) pace {
 	limit := k.stalledAfter()
 	for wait := time.Second; ; wait = watchTime {
@@ -118,6 +124,7 @@ func (k *check) watch(ctx context.Context, s *sample, again func() bool) pace {
 		case left <= 0, pause.For(ctx, min(wait, left)) != nil:
 			return isUnclear
 		}
+
 		var ok bool
 		if k.limited(func() { ok = again() }); !ok {
 			return isUnclear
@@ -125,7 +132,7 @@ func (k *check) watch(ctx context.Context, s *sample, again func() bool) pace {
 	}
 }
 
-// setPace sets the verdict of a consumer that should be working. advice is for one that is stalled.
+// setPace sets a running consumer's verdict from its pace. advice is shown only if the consumer is stalled.
 func (i *Item) setPace(p pace, advice string) {
 	switch p {
 	case keepsUp:
@@ -146,7 +153,7 @@ func (i *Item) setBehind(advice string) {
 	}
 }
 
-// counterOf returns a number that grows with a checkpoint.
+// counterOf converts a checkpoint to a number that increases as the checkpoint advances.
 func counterOf(c eventstore.Checkpoint) int64 {
 	if p, ok := c.Position(); ok {
 		return p.Commit + p.Prepare // only Prepare grows inside a transaction

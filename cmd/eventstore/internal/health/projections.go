@@ -16,23 +16,24 @@ import (
 	"github.com/goeventstore/eventstore/internal/protocol/index"
 )
 
-// beforeTheLog is the position of a projection of $all that has not handled an event.
+// beforeTheLog is the position that the server reports for a projection of $all that has not handled any event yet.
 const beforeTheLog = "C:0/P:-1"
 
 const noPosition = "Projections of engine 2 report no position, so check yourself whether its results are current."
 
-// listProjections leaves out queries, which belong to one user and end by themselves.
+// listProjections returns the server's projections. It omits transient queries, because they belong to one user and
+// finish by themselves.
 func (k *check) listProjections(ctx context.Context, a *admin.Admin) (_ []admin.Projection, ok bool) {
 	list, err := a.Projections(ctx)
-	if err != nil && !errors.Is(err, admin.ErrNotFound) { // the server runs without projections
+	if err != nil && !errors.Is(err, admin.ErrNotFound) { // "not found" means that projections are disabled
 		k.fail("Projections", err)
 		return nil, false
 	}
 	return slices.DeleteFunc(list, func(p admin.Projection) bool { return p.Mode == "Transient" }), true
 }
 
-// checkSources finds the consumers of a stream such as $ce-order whose projection has never run. Their lag is 0, because their
-// stream stays empty. It is called when the report has all items.
+// checkSources flags consumers whose stream, such as $ce-order, stays empty because the system projection that writes
+// it has never run. Otherwise, their lag of 0 would look healthy. Call it after all items are in the report.
 func (k *check) checkSources() {
 	inUse := map[string]bool{}
 	for i := range k.report.Items {
@@ -40,6 +41,7 @@ func (k *check) checkSources() {
 			inUse[item.Name] = true
 		}
 	}
+
 	for i := range k.report.Items {
 		item := &k.report.Items[i]
 		if p := index.ProjectionOf(item.Stream); p != "" && !inUse[p] && !item.Problem {
@@ -75,6 +77,7 @@ func (k *check) checkProjection(ctx context.Context, a *admin.Admin, p *admin.Pr
 	case p.Position == "" && isStopped && !isFaulted:
 		return Item{Kind: Projection, Name: p.Name, Verdict: Stopped, Detail: "It is not running. " + noPosition}
 	}
+
 	var s sample
 	k.limited(func() { s = k.projectionSample(ctx, p) })
 	switch {
@@ -101,14 +104,17 @@ func (k *check) checkProjection(ctx context.Context, a *admin.Admin, p *admin.Pr
 	return s.Item
 }
 
+// projectionSample measures a projection's lag and progress. The lag is nil if it cannot be determined.
 func (k *check) projectionSample(ctx context.Context, p *admin.Projection) sample {
 	s := sample{Item: Item{Kind: Projection, Name: p.Name}, counters: map[string]int64{"events": p.Events}}
 	sources, err := sourcesOf(p.Position)
 	if len(sources) == 1 {
 		s.Stream = sources[0].Stream
 	}
-	// The position does not pass events for which a projection has no handler. In $all it has their types, but in a stream only
-	// the percentage shows that the projection has seen them.
+
+	// A projection's position does not advance past events that it has no handler for, so those would look like lag. On
+	// $all, the position lists the handled types, and we count only those. On other streams, only the progress
+	// percentage shows that the projection has caught up.
 	isDone := p.Running() && p.Progress >= 100 && p.Buffered == 0
 	if s.Stream != eventstore.AllStreams {
 		s.counters["permille"] = int64(p.Progress * 10)
@@ -117,6 +123,7 @@ func (k *check) projectionSample(ctx context.Context, p *admin.Projection) sampl
 			return s
 		}
 	}
+
 	for _, q := range sources {
 		var b backlog.Backlog
 		if b, err = k.count(ctx, q); err != nil {
@@ -128,13 +135,14 @@ func (k *check) projectionSample(ctx context.Context, p *admin.Projection) sampl
 		s.Item = Item{Kind: Projection, Name: p.Name, Stream: s.Stream}
 		k.noteUnknown("The lag", &s.Item, err)
 	}
+
 	if isDone && s.OldestWaiting.IsZero() {
 		s.progressed = time.Now()
 	}
 	return s
 }
 
-// sourcesOf returns the events that come after the position of a projection. A position has one of these forms:
+// sourcesOf parses the position of a projection into queries for its unprocessed events. A position has these forms:
 //
 //	C:12/P:12                      all streams
 //	C:12/P:12; opened: 3; paid: 7; all streams, but only these types
@@ -147,11 +155,12 @@ func sourcesOf(position string) ([]backlog.Query, error) {
 	if isAll {
 		parts = parts[1:]
 	}
+
 	var sources []backlog.Query
 	var names []string
 	for _, part := range parts {
 		i := strings.LastIndex(part, ": ")
-		if i <= 0 || strings.HasPrefix(part, "Phase: ") || strings.HasPrefix(part, "(") { // a later phase reads no events
+		if i <= 0 || strings.HasPrefix(part, "Phase: ") || strings.HasPrefix(part, "(") { // later phases read no events
 			return nil, unknown
 		}
 		number, err := strconv.ParseInt(part[i+2:], 10, 64)
@@ -164,17 +173,18 @@ func sourcesOf(position string) ([]backlog.Query, error) {
 	if !isAll {
 		return sources, nil
 	}
+
 	q := backlog.Query{Stream: eventstore.AllStreams, From: from, Where: eventstore.ExcludeSystemEvents()}
 	if len(names) > 0 {
 		q.Where = eventstore.EventTypePrefix(names...)
 	}
-	q.Keep = func(e *eventstore.Event) bool { // servers from 20.6 on skip invalid JSON
+	q.Keep = func(e *eventstore.Event) bool { // from 20.6 on, projections skip invalid JSON, so we do not count it
 		return !index.IsLeftOut(e.Stream, e.Type) && (len(names) == 0 || slices.Contains(names, e.Type)) && (!e.JSON || json.Valid(e.Data))
 	}
 	return []backlog.Query{q}, nil
 }
 
-// positionOf returns the checkpoint after a position in the log.
+// positionOf parses a log position such as "C:12/P:12", and returns the checkpoint just after it.
 func positionOf(text string) (from eventstore.Checkpoint, ok bool) {
 	if text == beforeTheLog {
 		return eventstore.Start, true

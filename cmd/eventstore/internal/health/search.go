@@ -16,31 +16,34 @@ import (
 )
 
 const (
-	searchLimit  = 2 * time.Second // for one check
+	searchLimit  = 2 * time.Second // how long one check may spend searching for listeners
 	maxListeners = 1000
 	maxSpans     = 16
 )
 
-// search finds the streams that have checkpoints. No request lists them, so it reads events of their type backward from the end
-// of the log. If a projection links those events, it reads the log only as far as the projection is behind. If a check runs out
-// of time, the next one continues the search, and also reads the new part of the log.
+// search finds the streams in which listeners store checkpoints. The server cannot list them, so we read the log
+// backward and look for checkpoint events.
+//
+// The state outlives a check. If one check runs out of time, the next continues where it stopped, and also reads the
+// new part of the log.
 type search struct {
 	streams map[string]bool
 	head    eventstore.Position // the end of the log at the last check; zero before the first
-	spans   []span              // what is left to read
-	isFull  bool                // there are more than maxListeners
+	spans   []span              // the ranges that remain to be searched
+	isFull  bool                // we found more than maxListeners streams, and ignored the rest
 }
 
-// span is a part of the log or of a projection's stream.
+// span is a range of $all, or of a projection's stream, that we search backward for checkpoint events.
 type span struct {
 	stream string
-	filter eventstore.Filter // for $all
+	filter eventstore.Filter // used only for $all
 	from   eventstore.Checkpoint
-	downTo eventstore.Position // for $all
-	size   int                 // of the next page; 0 before the first
+	downTo eventstore.Position // where to stop; used only for $all
+	size   int                 // how many events to request in the next page; 0 means the default
 }
 
-// findListeners returns the names of the streams that may have checkpoints, and whether it could search for them.
+// findListeners searches for streams that may contain listener checkpoints. If the search fails, ok is false, and
+// streams has only what was found so far.
 func (k *check) findListeners(ctx context.Context, projections []admin.Projection) (streams []string, ok bool) {
 	s := &k.search
 	until := time.Now().Add(searchLimit)
@@ -48,6 +51,7 @@ func (k *check) findListeners(ctx context.Context, projections []admin.Projectio
 	if err == nil {
 		s.spans, err = k.readSpans(ctx, s.spans, until)
 	}
+
 	const advice = "name their checkpoint streams with \"eventstore status --listener\""
 	switch {
 	case errors.Is(err, eventstore.ErrAccessDenied):
@@ -64,7 +68,7 @@ func (k *check) findListeners(ctx context.Context, projections []admin.Projectio
 	return slices.Collect(maps.Keys(s.streams)), err == nil
 }
 
-// planSearch adds the spans that no earlier check has planned.
+// planSearch queues the part of the log that no earlier check has queued for searching.
 func (k *check) planSearch(ctx context.Context, projections []admin.Projection) error {
 	s := &k.search
 	last, err := k.Client.ReadEvent(ctx, eventstore.AllStreams, eventstore.End, k.readOptions()...)
@@ -74,27 +78,34 @@ func (k *check) planSearch(ctx context.Context, projections []admin.Projection) 
 	if err != nil {
 		return err
 	}
+
 	if s.streams == nil {
 		s.streams = map[string]bool{}
 	}
-	if last.Position.Compare(s.head) < 0 || len(s.spans) >= maxSpans { // a backup was restored, or the log grows too fast
+	// Start over if a backup was restored, or if the log grows faster than we can search it.
+	if last.Position.Compare(s.head) < 0 || len(s.spans) >= maxSpans {
 		s.head, s.spans = eventstore.Position{}, nil
 	}
+
+	// If a projection links events by type, search its much shorter stream, and only the rest of the log.
 	if s.head == (eventstore.Position{}) {
 		linked, isLinked := linkedByType(projections)
 		if isLinked {
 			s.head, s.spans = linked, []span{{stream: "$et-" + checkpoints.Type, from: eventstore.End}}
 		}
 	}
+
 	log := span{stream: eventstore.AllStreams, from: eventstore.End, downTo: s.head}
-	if !k.Client.Transport().Protocol().FillsFilteredPages { // over gRPC, the server would search until the page is full, however far that is
+	// Do not use a filter over gRPC, where the server would scan without limit until it has filled the page.
+	if !k.Client.Transport().Protocol().FillsFilteredPages {
 		log.filter = eventstore.EventTypePrefix(checkpoints.Type)
 	}
 	s.head, s.spans = last.Position, slices.Insert(s.spans, 0, log)
 	return nil
 }
 
-// linkedByType returns the position up to which the streams that begin with $et- have links to the events of the log.
+// linkedByType returns how far the $by_event_type projection has processed the log. Events up to that position can be
+// found through the $et- streams.
 func linkedByType(projections []admin.Projection) (_ eventstore.Position, ok bool) {
 	for i := range projections {
 		if projections[i].Name == "$by_event_type" {
@@ -105,7 +116,7 @@ func linkedByType(projections []admin.Projection) (_ eventstore.Position, ok boo
 	return eventstore.Position{}, false
 }
 
-// readSpans reads a page of each span in turn, and returns those that are not finished in time.
+// readSpans reads the spans round-robin, one page at a time, until the deadline. It returns the unfinished spans.
 func (k *check) readSpans(ctx context.Context, spans []span, until time.Time) ([]span, error) {
 	for len(spans) > 0 && time.Now().Before(until) {
 		isDone, err := k.readSpan(ctx, &spans[0], k.search.add)
@@ -121,7 +132,7 @@ func (k *check) readSpans(ctx context.Context, spans []span, until time.Time) ([
 	return spans, nil
 }
 
-// readSpan reads the next page of a span, and calls found with the streams in it.
+// readSpan reads the next page of a span, and calls found for each stream in it that may contain checkpoints.
 func (k *check) readSpan(ctx context.Context, s *span, found func(stream string)) (isDone bool, err error) {
 	opts, size := k.readOptions(eventstore.Backward()), cmp.Or(s.size, 256)
 	if !s.filter.IsZero() {
@@ -134,6 +145,7 @@ func (k *check) readSpan(ctx context.Context, s *span, found func(stream string)
 	if err != nil {
 		return false, err
 	}
+
 	for i := range page.Events {
 		switch e := page.Events[i].Original(); {
 		case strings.HasPrefix(s.stream, "$category-"):
@@ -145,6 +157,7 @@ func (k *check) readSpan(ctx context.Context, s *span, found func(stream string)
 			found(e.Stream)
 		}
 	}
+
 	s.from, s.size = page.Next, page.NextCount
 	next, isPosition := page.Next.Position()
 	return page.End || isPosition && next.Compare(s.downTo) < 0, nil
@@ -160,8 +173,9 @@ func (s *search) add(stream string) {
 	}
 }
 
-// siblings returns the streams in the same categories as the checkpoints that were found, if the server's projections list them.
-// That list has each stream once, however long ago it was written. A category of many streams is not one of checkpoints.
+// siblings lists the streams in the categories that are likely to contain checkpoints, so that an unfinished search
+// still finds listeners that stopped long ago. It needs the $category- projection streams, which list every stream
+// once, however old it is.
 func (k *check) siblings(ctx context.Context) (streams []string) {
 	const maxCategories, maxStreams = 5, 200
 	categories := []string{"checkpoint", checkpoints.ReportCategory}
@@ -170,26 +184,32 @@ func (k *check) siblings(ctx context.Context) (streams []string) {
 			categories = append(categories, category)
 		}
 	}
+
 	for _, category := range categories {
 		var list []string
 		s := span{stream: "$category-" + category, from: eventstore.End, size: maxStreams}
-		if isDone, _ := k.readSpan(ctx, &s, func(stream string) { list = append(list, stream) }); isDone { // there is a note already
+		// Ignore a category with more than one page of streams, because it is unlikely to contain checkpoints. Ignore
+		// errors too: the report already says that the search is incomplete.
+		if isDone, _ := k.readSpan(ctx, &s, func(stream string) { list = append(list, stream) }); isDone {
 			streams = append(streams, list...)
 		}
 	}
 	return streams
 }
 
-// decode returns the record in an event, or nil if it is another event. Applications can have a type with the same name.
+// decode parses an event as a listener's checkpoint record, and returns nil if it is not one. The event type alone is
+// not enough, because an application can use the same type name.
 func decode(e *eventstore.Event) *checkpoints.Record {
 	var r checkpoints.Record
 	if e.Type != checkpoints.Type || json.Unmarshal(e.Data, &r) != nil {
 		return nil
 	}
+
 	if r.Listener != nil && r.Listener.Stream == "" {
 		r.Listener = nil
 	}
-	if r.Checkpoint == nil && r.TTL == 0 && r.Listener == nil && string(e.Data) != "{}" { // released before the first checkpoint
+	// A listener writes "{}" if it releases its lease before its first checkpoint, so that is a valid record.
+	if r.Checkpoint == nil && r.TTL == 0 && r.Listener == nil && string(e.Data) != "{}" {
 		return nil
 	}
 	return &r

@@ -14,43 +14,45 @@ import (
 	"github.com/goeventstore/eventstore/internal/protocol/servertext"
 )
 
-// How many bytes the browser gets. It can download the whole data and metadata.
+// These limits, in bytes, keep replies small. The user can still download an event's full data and metadata.
 const (
-	maxPreview = 16 << 10 // of data or metadata that is text
-	maxDump    = 512      // of other data or metadata
-	maxName    = 1 << 10  // of a name, a type, a reason or an error
+	maxPreview = 16 << 10 // limits the preview of text data or metadata
+	maxDump    = 512      // limits the hex dump of binary data or metadata
+	maxName    = 1 << 10  // limits short strings, such as names, types, reasons and errors
 )
 
-// place names an event. Numbers are strings here and in the other replies, because JavaScript rounds those above 2^53.
+// place identifies an event by stream and number. Like other large numbers in replies, the number is encoded as a
+// string, because JavaScript rounds numbers above 2^53.
 type place struct {
 	Stream string `json:"stream"`
 	Number int64  `json:"number,string"`
 }
 
-// shownEvent is an event for the browser.
+// shownEvent is the JSON form of an event that we send to the browser.
 type shownEvent struct {
 	place
 	At          string    `json:"at"`               // the event number or position in the stream that was read
 	Link        *place    `json:"link,omitempty"`   // the link that led to the event
-	Target      *place    `json:"target,omitempty"` // if the event is a link that was not followed, or whose target is gone
+	Target      *place    `json:"target,omitempty"` // where an unresolved or dangling link points
 	ID          string    `json:"id"`
 	Type        string    `json:"type"`
 	Created     time.Time `json:"created"`
 	Data        preview   `json:"data"`
 	Metadata    preview   `json:"metadata"`
 	Correlation string    `json:"correlation,omitempty"`
-	Reason      string    `json:"reason,omitempty"` // why a group has parked the event
+	Reason      string    `json:"reason,omitempty"` // why a group parked the event
 }
 
-// preview is the beginning of data or metadata. JSON is a string in it, so that the browser shows each number as it is.
+// preview is the start of an event's data or metadata. JSON content is sent as a string too, so that the browser does
+// not round the numbers in it.
 type preview struct {
-	Kind string `json:"kind"` // json, text, or binary for a dump in hexadecimal
+	Kind string `json:"kind"` // "json", "text", or "binary" if Text is a hex dump
 	Text string `json:"text"`
 	Size int    `json:"size"`
 	Cut  bool   `json:"cut,omitempty"`
 }
 
-// eventOf returns the event, or the link if its target is gone.
+// eventOf returns the resolved event, or the link itself if the event that it points to was deleted.
 func eventOf(r eventstore.ResolvedEvent) *eventstore.Event {
 	if r.Event == nil {
 		return r.Link
@@ -60,7 +62,7 @@ func eventOf(r eventstore.ResolvedEvent) *eventstore.Event {
 
 func placeOf(e *eventstore.Event) place { return place{cut(e.Stream, maxName), e.Number} }
 
-// atOf returns the event number or position in the stream that was read.
+// atOf formats an event's location in the stream that was read: a log position for $all, and otherwise an event number.
 func atOf(r eventstore.ResolvedEvent) string {
 	if r.All {
 		return r.Position.String()
@@ -74,6 +76,7 @@ func show(r eventstore.ResolvedEvent) shownEvent {
 		place: placeOf(e), At: atOf(r), ID: e.ID.String(), Type: cut(e.Type, maxName), Created: e.Created,
 		Data: newPreview(e.Data), Metadata: newPreview(e.Metadata), Correlation: correlationOf(e),
 	}
+
 	if e != original {
 		link := placeOf(original)
 		shown.Link = &link
@@ -90,14 +93,14 @@ func show(r eventstore.ResolvedEvent) shownEvent {
 	return shown
 }
 
-// showReason leaves out what servers put before the reason that a consumer gives.
+// showReason formats the reason why a message was parked. It strips the prefix that servers add to a consumer's text.
 func showReason(reason string) string {
 	return cut(servertext.NackReason(reason), maxName)
 }
 
 func correlationOf(e *eventstore.Event) string { return textIn(e.Metadata, "$correlationId") }
 
-// textIn returns the text with this key in a JSON object, or "".
+// textIn returns the string value of a key in a JSON object, truncated for display. It returns "" if there is none.
 func textIn(object []byte, key string) string {
 	var fields map[string]json.RawMessage
 	var text string
@@ -112,6 +115,7 @@ func newPreview(b []byte) preview {
 	if !utf8.Valid(head) || bytes.ContainsFunc(head, func(r rune) bool { return r < '\t' }) {
 		return preview{Kind: "binary", Text: hex.Dump(b[:min(len(b), maxDump)]), Size: len(b), Cut: len(b) > maxDump}
 	}
+
 	p := preview{Kind: "text", Text: string(head), Size: len(b), Cut: len(head) < len(b)}
 	if json.Valid(b) {
 		p.Kind = "json"
@@ -119,11 +123,12 @@ func newPreview(b []byte) preview {
 	return p
 }
 
-// runeStart returns the length of the longest beginning of text that has at most limit bytes and splits no character.
+// runeStart returns the offset at which to truncate text to at most limit bytes without splitting a character.
 func runeStart[T string | []byte](text T, limit int) int {
 	if len(text) <= limit {
 		return len(text)
 	}
+
 	n := limit
 	for n > limit-utf8.UTFMax && !utf8.RuneStart(text[n]) {
 		n--
@@ -131,7 +136,8 @@ func runeStart[T string | []byte](text T, limit int) int {
 	return n
 }
 
-// cut returns a copy of at most limit bytes of text. A copy does not keep the page of an event in memory.
+// cut truncates text to at most limit bytes, and appends an ellipsis if it has removed any. The result is always a
+// copy, because a substring could keep a whole page of events in memory.
 func cut(text string, limit int) string {
 	if n := runeStart(text, limit); n < len(text) {
 		return text[:n] + "…"

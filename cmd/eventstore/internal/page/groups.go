@@ -12,10 +12,10 @@ import (
 	"github.com/goeventstore/eventstore/internal/app/groupconfig"
 )
 
-// maxConsumers is how many consumers of a group the browser gets.
+// maxConsumers limits how many of a group's consumers we list in a reply.
 const maxConsumers = 100
 
-// shownGroup is a group for the browser.
+// shownGroup is the JSON form of a persistent subscription group that we send to the browser.
 type shownGroup struct {
 	Stream          string    `json:"stream"`
 	Name            string    `json:"name"`
@@ -27,15 +27,15 @@ type shownGroup struct {
 	Checkpoint      string    `json:"checkpoint,omitempty"` // the number or position of the last finished event
 	Filter          string    `json:"filter,omitempty"`
 	FilterRisk      string    `json:"filterRisk,omitempty"`
-	Processed       int64     `json:"processed,string"` // the browser computes the rate from it
+	Processed       int64     `json:"processed,string"` // the browser derives the processing rate from this total
 	Consumers       int       `json:"consumers"`
 	Parked          string    `json:"parked"` // empty if the number is not known
 	ParkedStream    string    `json:"parkedStream"`
 
-	Connections []shownConsumer `json:"connections,omitempty"` // not in a list
+	Connections []shownConsumer `json:"connections,omitempty"` // set only in the reply for a single group
 }
 
-// shownConsumer is an admin.Consumer for the browser.
+// shownConsumer is the JSON form of a consumer that is connected to a group.
 type shownConsumer struct {
 	Name      string `json:"name,omitempty"`
 	From      string `json:"from"`
@@ -50,6 +50,7 @@ func showGroup(g *admin.Group) shownGroup {
 		Stream: g.Stream, Name: g.Name, Status: g.Status, Lag: g.Lag(), LagIsLowerBound: g.LagIsLowerBound(), OldestWaiting: g.OldestWaiting,
 		Filter: cut(g.Filter, maxName), Processed: g.Processed, Consumers: g.Connections, ParkedStream: admin.ParkedStream(g.Stream, g.Name),
 	}
+
 	if most, ok := g.LagAtMost(); ok && shown.LagIsLowerBound {
 		shown.LagAtMost = &most
 	}
@@ -60,6 +61,7 @@ func showGroup(g *admin.Group) shownGroup {
 		shown.FilterRisk = groupconfig.FilterRisk
 	}
 	shown.Checkpoint = showCheckpoint(g.Checkpoint)
+
 	for _, c := range g.Consumers[:min(len(g.Consumers), maxConsumers)] {
 		shown.Connections = append(shown.Connections, shownConsumer{cut(c.Name, maxName), cut(c.From, maxName), cut(c.User, maxName), c.InFlight, c.Slots, c.Processed})
 	}
@@ -79,7 +81,7 @@ func showCheckpoint(c eventstore.Checkpoint) string {
 	return ""
 }
 
-// admin returns a client for the HTTP API that also reads streams, both with the login of the request.
+// admin returns a client for the server's HTTP API that can also read streams. It does both as the signed-in user.
 func (h *handler) admin(ctx context.Context, q *request) (*admin.Admin, error) {
 	a, err := h.cfg.Admin(ctx, q.user, q.password)
 	if err != nil {
@@ -93,10 +95,12 @@ func (h *handler) groups(ctx context.Context, q *request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	all, err := a.Groups(ctx)
 	slices.SortFunc(all, func(a, b admin.Group) int {
 		return cmp.Or(cmp.Compare(a.Stream, b.Stream), cmp.Compare(a.Name, b.Name))
 	})
+
 	shown := make([]shownGroup, len(all))
 	for i := range all {
 		shown[i] = showGroup(&all[i])
@@ -109,6 +113,7 @@ func (h *handler) group(ctx context.Context, q *request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	g, err := a.Group(ctx, q.form.Get("stream"), q.form.Get("name"))
 	if err != nil {
 		return nil, err

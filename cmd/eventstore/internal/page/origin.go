@@ -9,18 +9,19 @@ import (
 	"strings"
 )
 
-// maxHost is how many bytes of a host name a refusal repeats.
+// maxHost limits how many bytes of a request's host or origin we quote in an error message.
 const maxHost = 255
 
 func hostName(hostPort string) string { return (&url.URL{Host: hostPort}).Hostname() }
 
-// isListed reports whether Config.Hosts has a host name.
+// isListed reports whether name is one of the trusted host names in Config.Hosts.
 func (h *handler) isListed(name string) bool {
 	return name != "" && slices.ContainsFunc(h.cfg.Hosts, func(listed string) bool { return strings.EqualFold(name, listed) })
 }
 
-// checkHost refuses a Host header with a name that another site could own and point at this machine. With TLS, the
-// browser checks the name against the certificate.
+// checkHost prevents DNS rebinding, in which another site points its own host name at this machine. It rejects requests
+// for host names that we do not trust. With TLS any name is safe, because the browser checks it against the
+// certificate.
 func (h *handler) checkHost(r *http.Request) error {
 	name := hostName(r.Host)
 	if r.TLS != nil || strings.EqualFold(name, "localhost") || net.ParseIP(name) != nil || h.isListed(name) {
@@ -30,14 +31,16 @@ func (h *handler) checkHost(r *http.Request) error {
 		"or use an IP address", cut(name, maxHost))
 }
 
-// checkOrigin refuses a request that no script of the page has sent. A browser lets another site set keyHeader only after
-// asking the handler, which never agrees. The other headers are a second check.
-//
-// Browsers send Sec-Fetch-Site only with TLS or to the local machine. Otherwise Origin must match Host. A proxy may have
-// changed Host or removed its port, so an origin with a listed name is accepted too.
+// checkOrigin prevents cross-site requests by rejecting any request that the web UI's own scripts did not send. The
+// main defense is to require a custom header. Another site can set that header only after a CORS preflight request,
+// which we never approve.
 func (h *handler) checkOrigin(r *http.Request) error {
 	site, origin := r.Header.Get("Sec-Fetch-Site"), r.Header.Get("Origin")
 	_, originHost, _ := strings.Cut(origin, "://")
+
+	// As a second defense, check where the request came from. Browsers send Sec-Fetch-Site only with TLS or to the
+	// local machine, so without it, Origin must match Host. We also accept an origin with a trusted name, because a
+	// proxy may have changed Host or removed its port.
 	switch name := hostName(originHost); {
 	case r.Header.Get(keyHeader) == "":
 		return fmt.Errorf("only the web UI itself may send this request: a proxy must forward the %s header", keyHeader)
@@ -52,7 +55,8 @@ func (h *handler) checkOrigin(r *http.Request) error {
 	}
 }
 
-// usesTLS reports whether the browser has sent a POST request with TLS. A proxy may have ended or begun TLS.
+// usesTLS reports whether the browser sent a POST request over TLS. It prefers the Origin header to our own connection,
+// because a proxy in between may have removed or added TLS.
 func usesTLS(r *http.Request) bool {
 	if origin := r.Header.Get("Origin"); origin != "" {
 		return strings.HasPrefix(origin, "https://")

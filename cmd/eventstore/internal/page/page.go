@@ -40,13 +40,14 @@ type Config struct {
 }
 
 const (
-	maxRequests  = 4                // that use the server at the same time. Others wait
-	maxAnonymous = 2                // of these requests that read without a login
-	maxTime      = 20 * time.Second // of a request, with its wait
-	maxBody      = 8 << 10          // bytes of the body of a request
+	maxRequests  = 4                // how many requests may use the server at once; further requests wait
+	maxAnonymous = 2                // how many of the concurrent requests may be anonymous reads
+	maxTime      = 20 * time.Second // the timeout of a request, including its wait for a free slot
+	maxBody      = 8 << 10          // the largest request body that we accept, in bytes
 )
 
-// policy lets the browser load only the files of the page, and forbids scripts to turn text into HTML.
+// policy is our Content-Security-Policy. It lets the browser load only the web UI's own files, and forbids scripts to
+// turn strings into HTML.
 const policy = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; " +
 	"base-uri 'none'; form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types 'none'"
 
@@ -57,16 +58,17 @@ type handler struct {
 	cfg       Config
 	mux       *http.ServeMux
 	sessions  sessions
-	running   chan struct{} // has an element for each request that uses the server. Nobody closes it
-	anonymous chan struct{} // the same for those without a login
+	running   chan struct{} // a semaphore that limits concurrent requests to the server; never closed
+	anonymous chan struct{} // a semaphore that limits concurrent anonymous reads; never closed
 }
 
 // New returns the handler of the web UI. It does not start any goroutines.
 func New(cfg Config) http.Handler {
 	h := &handler{cfg: cfg, mux: http.NewServeMux(), running: make(chan struct{}, maxRequests), anonymous: make(chan struct{}, maxAnonymous)}
-	static, _ := fs.Sub(files, "files") // the name is valid
+	static, _ := fs.Sub(files, "files") // cannot fail, because the directory name is valid
 	h.mux.Handle("GET /", http.FileServerFS(static))
 	h.mux.HandleFunc("POST /api/sign-out", h.signOut)
+
 	for pattern, serve := range map[string]func(context.Context, *request) (any, error){
 		"GET /api/session":     h.session,
 		"POST /api/sign-in":    h.signIn,
@@ -101,6 +103,7 @@ func (h *handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	header.Set("Cross-Origin-Opener-Policy", "same-origin")
 	header.Set("Referrer-Policy", "same-origin")
 	header.Set("Cache-Control", "no-store")
+
 	if err := h.checkHost(r); err != nil {
 		http.Error(w, err.Error(), http.StatusMisdirectedRequest)
 		return
@@ -111,27 +114,31 @@ func (h *handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 			return
 		}
 	}
+
 	r.Body = http.MaxBytesReader(w, r.Body, maxBody)
 	h.mux.ServeHTTP(w, r)
 }
 
-// request is a request to a route below /api/.
+// request holds what an /api/ route needs to serve one HTTP request.
 type request struct {
 	*http.Request
 	session
-	form   url.Values  // the query and the body
-	header http.Header // of the reply
+	form   url.Values  // the parameters from both the query string and the body
+	header http.Header // the response headers
 	client *eventstore.Client
 }
 
-// call runs a route and writes its result: bytes as a download, and anything else as JSON.
+// call serves an API request. It looks up the session, waits for a free slot, runs serve, and writes the result. A
+// []byte result is sent as a download, and any other result as JSON.
 func (h *handler) call(w http.ResponseWriter, r *http.Request, serve func(context.Context, *request) (any, error)) {
 	if err := r.ParseForm(); err != nil {
 		http.Error(w, err.Error(), http.StatusBadRequest)
 		return
 	}
+
 	ctx, cancel := context.WithTimeout(r.Context(), maxTime)
 	defer cancel()
+
 	q := &request{Request: r, form: r.Form, header: w.Header()}
 	var result any
 	var err error
@@ -150,12 +157,14 @@ func (h *handler) call(w http.ResponseWriter, r *http.Request, serve func(contex
 	if err == nil {
 		result, err = serve(ctx, q)
 	}
+
 	if errors.Is(err, eventstore.ErrNotAuthenticated) { // the password has changed, or the user is disabled
 		h.sessions.end(r)
 	}
 	if err != nil {
 		result = newProblem(err)
 	}
+
 	if data, ok := result.([]byte); ok {
 		w.Header().Set("Content-Type", "application/octet-stream")
 		w.Header().Set("Content-Disposition", "attachment")
@@ -165,7 +174,8 @@ func (h *handler) call(w http.ResponseWriter, r *http.Request, serve func(contex
 	writeJSON(w, result)
 }
 
-// slotsOf returns the limits that a request waits for. Visitors without a login cannot keep others from signing in and reading.
+// slotsOf returns the semaphores that a request must acquire. Anonymous reads have an extra, lower limit, so that they
+// cannot keep other users from signing in and reading.
 func (h *handler) slotsOf(q *request) []chan struct{} {
 	if q.user == "" && q.URL.Path != "/api/session" && q.URL.Path != "/api/sign-in" {
 		return []chan struct{}{h.anonymous, h.running}
@@ -175,11 +185,11 @@ func (h *handler) slotsOf(q *request) []chan struct{} {
 
 func writeJSON(w http.ResponseWriter, v any) {
 	w.Header().Set("Content-Type", "application/json")
-	_ = json.NewEncoder(w).Encode(v) // it fails only if the browser has gone
+	_ = json.NewEncoder(w).Encode(v) // this fails only if the browser has disconnected
 }
 
-// problem is the reply of a route that has failed. Its status is 200, because browsers log each other status as an
-// error, and a missing stream or permission is a normal result here.
+// problem is the JSON reply to a failed API request. We send it with status 200, because a missing stream or permission
+// is a normal result here, and browsers would log an error status to the console.
 type problem struct {
 	Kind    string `json:"problem"`
 	Message string `json:"message"`

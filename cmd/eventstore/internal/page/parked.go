@@ -11,24 +11,25 @@ import (
 	"github.com/goeventstore/eventstore/admin"
 )
 
-// maxReasons is how many reasons the browser gets, the most frequent first.
+// maxReasons limits how many distinct reasons for parking we list in a reply. We keep the most frequent reasons.
 const maxReasons = 20
 
-// shownReason is an admin.ParkedReason for the browser.
+// shownReason is the JSON summary of the messages that a group has parked for the same reason.
 type shownReason struct {
 	Reason      string    `json:"reason"`
 	Count       int64     `json:"count,string"`
-	First       int64     `json:"first,string"` // the number of its oldest message in the parked stream, or -1
+	First       int64     `json:"first,string"` // the oldest message's number in the parked stream, or -1
 	FirstParked time.Time `json:"firstParked,omitzero"`
 	LastParked  time.Time `json:"lastParked,omitzero"`
 }
 
-// reasons returns the parked messages of a group by their reason.
+// reasons summarizes a group's parked messages by the reason why they were parked.
 func (h *handler) reasons(ctx context.Context, q *request) (any, error) {
 	a, err := h.admin(ctx, q)
 	if err != nil {
 		return nil, err
 	}
+
 	all, err := a.ParkedByReason(ctx, q.form.Get("stream"), q.form.Get("name"))
 	shown := []shownReason{}
 	for _, r := range all[:min(len(all), maxReasons)] {
@@ -37,19 +38,22 @@ func (h *handler) reasons(ctx context.Context, q *request) (any, error) {
 	return map[string]any{"reasons": shown}, err
 }
 
-// selection is the oldest parked messages of a group. A server can remove parked messages only from the oldest on.
+// selection describes the parked messages that a replay or discard applies to. It always starts at the oldest message,
+// because a server can remove parked messages only from the front.
 type selection struct {
 	Count int64 `json:"count,string"`
-	Last  int64 `json:"last,string"` // the number of the newest of them in the parked stream
+	Last  int64 `json:"last,string"` // the newest selected message's number in the parked stream
 	All   bool  `json:"all"`
 }
 
-// selectParked returns the parked messages up to the parameter last, or all of them if it is missing.
+// selectParked selects a group's parked messages up to the number in the request's "last" parameter. Without that
+// parameter, it selects all of them.
 func (q *request) selectParked(ctx context.Context) (selection, error) {
 	x, err := q.finder().Extent(ctx, admin.ParkedStream(q.form.Get("stream"), q.form.Get("name")))
 	if err != nil && !errors.Is(err, eventstore.ErrStreamNotFound) {
 		return selection{}, err
 	}
+
 	last := x.Last
 	if q.form.Has("last") {
 		if last, err = strconv.ParseInt(q.form.Get("last"), 10, 64); err != nil || last < 0 {
@@ -60,10 +64,11 @@ func (q *request) selectParked(ctx context.Context) (selection, error) {
 	return selection{Count: max(last-x.First+1, 0), Last: last, All: last == x.Last}, nil
 }
 
-// parked returns what replay or discard would change, for the question to the user.
+// parked returns the messages that a replay or discard would affect, so that the UI can ask the user to confirm.
 func parked(ctx context.Context, q *request) (any, error) { return q.selectParked(ctx) }
 
-// checkAgreed returns an error unless n is the number of messages that the user has agreed to.
+// checkAgreed returns an error if n differs from the message count that the user confirmed. Otherwise, we could replay
+// or discard messages that the user has not seen.
 func (q *request) checkAgreed(n int64, done string) error {
 	if agreed := q.form.Get("count"); strconv.FormatInt(n, 10) != agreed {
 		return fmt.Errorf("nothing was %s because the number of parked messages is now %d instead of %s: review them and retry", done, n, agreed)
@@ -71,12 +76,13 @@ func (q *request) checkAgreed(n int64, done string) error {
 	return nil
 }
 
-// replay replays the parked messages of a group: all of them, or those up to the parameter last.
+// replay redelivers a group's parked messages. If the request has a "last" parameter, it stops after that message.
 func (h *handler) replay(ctx context.Context, q *request) (any, error) {
 	a, err := h.admin(ctx, q)
 	if err != nil {
 		return nil, err
 	}
+
 	stream, name := q.form.Get("stream"), q.form.Get("name")
 	s := selection{All: true}
 	if q.form.Has("last") {
@@ -90,11 +96,14 @@ func (h *handler) replay(ctx context.Context, q *request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	if q.form.Has("last") {
 		if err = a.ReplayParkedUpTo(ctx, stream, name, s.Last+1); !errors.Is(err, admin.ErrUnsupported) {
 			return struct{}{}, err
 		}
 	}
+
+	// Servers before 20.6 can only replay everything, which is acceptable only if the user selected everything.
 	if !s.All {
 		return nil, fmt.Errorf("nothing was replayed because servers before 20.6 can only replay all parked messages, "+
 			"and more than %d are parked", s.Count)
@@ -102,12 +111,14 @@ func (h *handler) replay(ctx context.Context, q *request) (any, error) {
 	return struct{}{}, a.ReplayParked(ctx, stream, name)
 }
 
-// discard removes the parked messages of a group up to the parameter last. Messages that are parked meanwhile stay.
+// discard deletes a group's parked messages up to the number in the request's "last" parameter. Messages that are
+// parked in the meantime are kept.
 func (h *handler) discard(ctx context.Context, q *request) (any, error) {
 	a, err := h.admin(ctx, q)
 	if err != nil {
 		return nil, err
 	}
+
 	s, err := q.selectParked(ctx)
 	if err == nil {
 		err = q.checkAgreed(s.Count, "discarded")

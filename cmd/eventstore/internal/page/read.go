@@ -15,27 +15,26 @@ import (
 )
 
 const (
-	pageEvents    = 50       // in one reply
-	maxCorrelated = 100      // in one reply, on each side of the event
-	maxSearched   = 10_000   // events that one request reads
-	maxReadBytes  = 64 << 20 // a scan reads no further page after so many bytes
-	maxPages      = 32       // that one scan reads. Pages of expired events are empty
+	pageEvents    = 50       // the most events that one page of a list shows
+	maxCorrelated = 100      // the most correlated events that we return on each side of an event
+	maxSearched   = 10_000   // the most events that one request may read
+	maxReadBytes  = 64 << 20 // a scan requests no more pages once it has read this many bytes
+	maxPages      = 32       // the most pages per scan; needed because pages of expired events are empty
 )
 
-// scan reads a bounded part of a stream.
+// scan reads part of a stream, with limits on events, bytes and pages, so that every request does bounded work.
 type scan struct {
 	stream   string
 	index    string                // if it is not empty, the scan reads this index of $all
-	next     eventstore.Checkpoint // where run begins. Afterwards, where a further scan continues
+	next     eventstore.Checkpoint // where to start; after run, where the next scan can continue
 	backward bool
-	limit    int // of events
+	limit    int // the most events to read
 
-	count int  // events that were read
-	end   bool // there are no further events in this direction
+	count int  // how many events have been read
+	end   bool // the scan has reached the end of the stream in its direction
 }
 
-// run calls visit for each event, until it returns false or a limit is reached. The first page is small, because the
-// size of the events is not known yet. Links are followed, except in $all, which has their targets too.
+// run calls visit for each event, until visit returns false, the stream ends or a limit is reached.
 func (s *scan) run(ctx context.Context, q *request, visit func(eventstore.ResolvedEvent) bool) error {
 	opts := q.readOptions(s.stream)
 	if s.backward {
@@ -44,12 +43,15 @@ func (s *scan) run(ctx context.Context, q *request, visit func(eventstore.Resolv
 	if s.index != "" {
 		opts = append(opts, eventstore.StreamPrefix(s.index))
 	}
+
+	// Start with a small page, because we do not know yet how large the events are.
 	size, total := 4, 0
 	for pages := 0; !s.end && s.count < s.limit && total < maxReadBytes && pages < maxPages; pages++ {
 		page, err := q.client.ReadPage(ctx, s.stream, s.next, min(size, s.limit-s.count), opts...)
 		if err != nil {
 			return err
 		}
+
 		read := 1
 		for i, r := range page.Events {
 			e := eventOf(r)
@@ -60,12 +62,15 @@ func (s *scan) run(ctx context.Context, q *request, visit func(eventstore.Resolv
 				return nil
 			}
 		}
+
 		s.next, s.end, total = page.Next, page.End, total+read
 		size = page.NextCount
 	}
 	return nil
 }
 
+// readOptions returns the options for reading a stream as the signed-in user. Links are resolved except in $all, which
+// already contains the events that they point to.
 func (q *request) readOptions(stream string) []eventstore.ReadOption {
 	if stream == eventstore.AllStreams {
 		return []eventstore.ReadOption{q.option(), eventstore.RawLinks()}
@@ -78,7 +83,7 @@ func checkpoint(text string) (c eventstore.Checkpoint, err error) {
 	return c, err
 }
 
-// shownStream is a stream with its last event.
+// shownStream is the JSON summary of a stream: its name, and the number, type and time of its last event.
 type shownStream struct {
 	place
 	Type    string    `json:"type"`
@@ -89,7 +94,7 @@ func showStream(last *eventstore.Event) shownStream {
 	return shownStream{placeOf(last), cut(last.Type, 100), last.Created}
 }
 
-// streams returns the streams of the last events. The stream with the newest event is first.
+// streams lists the recently written streams, newest first. It finds them by scanning the end of $all.
 func streams(ctx context.Context, q *request) (any, error) {
 	found, seen := []shownStream{}, make(map[string]bool)
 	s := scan{stream: eventstore.AllStreams, next: eventstore.End, backward: true, limit: maxSearched}
@@ -104,26 +109,27 @@ func streams(ctx context.Context, q *request) (any, error) {
 	return map[string]any{"streams": found, "searched": s.count}, err
 }
 
-// eventList is the reply of events. Next and Head are checkpoints.
+// eventList is the JSON reply with one page of events. Next and Head are checkpoints in text form.
 type eventList struct {
-	Events   []shownEvent `json:"events"` // in the order of the read
-	Next     string       `json:"next"`   // where the next page in this direction begins
-	Head     string       `json:"head"`   // of a backward read: where the events begin that are newer than all it has read
+	Events   []shownEvent `json:"events"` // in the order in which they were read
+	Next     string       `json:"next"`   // where the next page in the same direction starts
+	Head     string       `json:"head"`   // after a backward read, where to start polling for newer events
 	End      bool         `json:"end"`
 	Searched int          `json:"searched"`
-	Reached  time.Time    `json:"reached,omitzero"` // when the last event that was searched was created
+	Reached  time.Time    `json:"reached,omitzero"` // when the last scanned event was created
 }
 
-// events returns a page of a stream. In $all it leaves out the events that the filters do not select. The name of an
-// index can be the stream, or the prefix in $all.
+// events returns one page of a stream's events. For $all, it applies the filters in the request.
 func events(ctx context.Context, q *request) (any, error) {
 	s := scan{stream: q.form.Get("stream"), backward: !q.form.Has("forward"), limit: pageEvents}
 	var err error
 	if s.next, err = checkpoint(cmp.Or(q.form.Get("from"), "end")); err != nil {
 		return nil, err
 	}
+
 	selects := func(*eventstore.Event) bool { return true }
 	prefix, typ, id := q.form.Get("prefix"), q.form.Get("type"), q.form.Get("correlation")
+	// An index is read through $all. The user can give its name as the stream, or as the prefix filter of $all.
 	switch {
 	case index.IsName(s.stream):
 		s.stream, s.index, prefix = eventstore.AllStreams, s.stream, ""
@@ -136,6 +142,7 @@ func events(ctx context.Context, q *request) (any, error) {
 		s.limit = maxSearched
 		selects = filter.selects
 	}
+
 	list := eventList{Events: []shownEvent{}, Head: eventstore.Start.String()}
 	err = s.run(ctx, q, func(r eventstore.ResolvedEvent) bool {
 		if s.count == 1 {
@@ -150,12 +157,12 @@ func events(ctx context.Context, q *request) (any, error) {
 	return list, err
 }
 
-// allFilter selects the events of a list of $all.
+// allFilter decides which events the UI shows when the user browses $all.
 type allFilter struct {
-	prefix, typ string // prefixes of the stream and of the type
+	prefix, typ string // the stream name must start with prefix, and the event type with typ
 	correlation string
 	isIndex     bool
-	withSystem  bool // also system events and the library's records
+	withSystem  bool // include system events and the library's internal records
 }
 
 func (f allFilter) selects(e *eventstore.Event) bool {
@@ -172,7 +179,8 @@ func (f allFilter) selects(e *eventstore.Event) bool {
 	return f.asksFor(e) || !isLibraryRecord(e)
 }
 
-// asksFor reports whether the filter names the type, the category, an index or the correlation ID of a matching event.
+// asksFor reports whether the user has explicitly asked for a matching event by its type, category, index or
+// correlation ID. We then show the event even if it is one of the library's internal records.
 func (f allFilter) asksFor(e *eventstore.Event) bool {
 	category, _, _ := strings.Cut(e.Stream, "-")
 	namesCategory := f.prefix != "" && strings.HasPrefix(f.prefix, category)
@@ -181,7 +189,7 @@ func (f allFilter) asksFor(e *eventstore.Event) bool {
 
 func isSystem(name string) bool { return strings.HasPrefix(name, "$") }
 
-// readEvent reads the event that the parameters stream and at name.
+// readEvent reads the event that the request identifies with its "stream" and "at" parameters.
 func (q *request) readEvent(ctx context.Context) (eventstore.ResolvedEvent, error) {
 	at, err := checkpoint("at " + q.form.Get("at"))
 	if err != nil {
@@ -199,7 +207,7 @@ func event(ctx context.Context, q *request) (any, error) {
 	return show(r), nil
 }
 
-// download returns the whole data or metadata of an event.
+// download returns an event's data or metadata in full, without truncating it.
 func download(ctx context.Context, q *request) (any, error) {
 	r, err := q.readEvent(ctx)
 	switch {
@@ -211,8 +219,8 @@ func download(ctx context.Context, q *request) (any, error) {
 	return eventOf(r).Data, nil
 }
 
-// position searches $all backward for an event, because most servers do not report the positions of the events of a
-// stream. The reply has the position, or where the next request continues.
+// position finds an event's position in the log. It has to scan $all backward, because most servers do not report
+// positions when a stream is read. If the scan reaches its limit first, the reply says where to continue.
 func position(ctx context.Context, q *request) (any, error) {
 	stream := q.form.Get("stream")
 	number, err := strconv.ParseInt(q.form.Get("at"), 10, 64)
@@ -220,6 +228,7 @@ func position(ctx context.Context, q *request) (any, error) {
 	if err = errors.Join(err, fromErr); err != nil {
 		return nil, err
 	}
+
 	found := ""
 	s := scan{stream: eventstore.AllStreams, next: from, backward: true, limit: maxSearched}
 	err = s.run(ctx, q, func(r eventstore.ResolvedEvent) bool {
@@ -234,22 +243,26 @@ func position(ctx context.Context, q *request) (any, error) {
 	return map[string]any{"position": found, "next": s.next.String(), "searched": s.count}, err
 }
 
-// correlation returns the events with a correlation id on both sides of an event, the oldest first.
+// correlation searches before and after an event for events with the requested correlation ID. It returns them oldest
+// first.
 func correlation(ctx context.Context, q *request) (any, error) {
 	id := q.form.Get("id")
 	if id == "" {
 		return nil, errors.New("the correlation ID is empty")
 	}
+
 	found, searched, complete := []shownEvent{}, 0, true
 	for _, side := range []string{"after ", "at "} {
 		from, err := checkpoint(side + q.form.Get("at"))
 		if err != nil {
 			return nil, err
 		}
+
 		s := scan{stream: q.form.Get("stream"), next: from, backward: side == "after ", limit: maxSearched / 2}
 		most := len(found) + maxCorrelated
 		err = s.run(ctx, q, func(r eventstore.ResolvedEvent) bool {
-			if e := eventOf(r); !isSystem(e.Type) && correlationOf(e) == id { // projections copy the id into their own events
+			// Skip system events, because projections copy the correlation ID into the events that they write.
+			if e := eventOf(r); !isSystem(e.Type) && correlationOf(e) == id {
 				found = append(found, show(r))
 			}
 			return len(found) < most
@@ -257,6 +270,7 @@ func correlation(ctx context.Context, q *request) (any, error) {
 		if err != nil {
 			return nil, err
 		}
+
 		if s.backward {
 			slices.Reverse(found)
 		}

@@ -12,12 +12,14 @@ import (
 	"github.com/goeventstore/eventstore/typed"
 )
 
-// isLibraryRecord reports whether the library or chief has stored an event for its own use. Applications can have types
-// with the same names, so the stream or the data must fit too. An event that could be either is not a record.
+// isLibraryRecord reports whether an event is an internal record of this library or of chief, which the UI hides by
+// default. Applications can use the same type names, so the stream or the data must match too. When in doubt, it
+// returns false.
 func isLibraryRecord(e *eventstore.Event) bool {
 	if checkpoints.IsBookkeeping(e) {
 		return true
 	}
+
 	switch e.Type {
 	case checkpoints.Type:
 		return strings.Contains(e.Stream, "~readside~") || isCheckpointRecord(e.Data)
@@ -39,20 +41,21 @@ func isLibraryRecord(e *eventstore.Event) bool {
 	return false
 }
 
-// isCheckpointRecord recognizes a checkpoint or a lease of listener.StreamStore.
+// isCheckpointRecord reports whether data is a checkpoint or lease that listener.StreamStore has written.
 func isCheckpointRecord(data []byte) bool {
 	var r checkpoints.Record
 	if !decodeStrictly(data, &r) {
 		return false
 	}
+
 	hasLease := r.Lease != uuid.Nil && r.TTL > 0
 	hasListener := r.Listener != nil && r.Listener.Stream != ""
-	// "start" and "end" are ordinary words, which an application's event can have too.
+	// Do not accept "start" or "end" as evidence, because an application's event could contain these words too.
 	hasPosition := r.Checkpoint != nil && *r.Checkpoint != eventstore.Start && *r.Checkpoint != eventstore.End
 	return hasLease || hasListener || hasPosition
 }
 
-// isViewSnapshot recognizes an eventsrc.Snapshot.
+// isViewSnapshot reports whether data has the JSON fields of an eventsrc.Snapshot.
 func isViewSnapshot(data []byte) bool {
 	var s struct {
 		Sequence *int64          `json:"sequence"`
@@ -64,7 +67,7 @@ func isViewSnapshot(data []byte) bool {
 	return decodeStrictly(data, &s) && s.Sequence != nil && s.Event != nil && s.Values != nil
 }
 
-// isScopeSnapshot recognizes a snapshot of package atomicstore.
+// isScopeSnapshot reports whether data has the JSON fields of a snapshot that package atomicstore writes.
 func isScopeSnapshot(data []byte) bool {
 	var s struct {
 		Event   *int64            `json:"event"`
@@ -76,7 +79,7 @@ func isScopeSnapshot(data []byte) bool {
 	return decodeStrictly(data, &s) && s.Event != nil && s.ID != nil && s.State != nil
 }
 
-// decodeStrictly decodes JSON, and reports whether each of its keys is a field of into.
+// decodeStrictly decodes JSON data and reports whether it succeeded. An unknown field counts as a failure.
 func decodeStrictly(data []byte, into any) bool {
 	d := json.NewDecoder(bytes.NewReader(data))
 	d.DisallowUnknownFields()

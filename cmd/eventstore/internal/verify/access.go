@@ -14,7 +14,7 @@ import (
 
 const policySettings = "$authorization-policy-settings"
 
-// permissions has what decides who may read the streams of a server that have no access list of their own.
+// permissions holds the server-wide settings that decide who may read $all and the streams without their own ACL.
 type permissions struct {
 	defaults *access.Settings
 	ofAll    access.List
@@ -38,7 +38,8 @@ func (d *side) readPermissions(ctx context.Context) (p permissions, err error) {
 	return p, err
 }
 
-// readers returns the roles that have a permission on a stream with an access list.
+// readers returns the roles that have a permission on a stream. It uses the stream's own ACL if that sets the
+// permission, and otherwise the server's default ACL.
 func (p *permissions) readers(stream string, own *access.List, right access.Right) []string {
 	if own[right] != nil {
 		return own[right]
@@ -46,7 +47,7 @@ func (p *permissions) readers(stream string, own *access.List, right access.Righ
 	return p.defaults.Of(stream)[right]
 }
 
-// newReader returns a role that is among the readers of the target, but not of the source, or "".
+// newReader returns a role that may read on the target but not in the source, or "" if there is none.
 func newReader(from, to []string) string {
 	i := slices.IndexFunc(to, func(role string) bool { return role != eventstore.RoleAdmins && !slices.Contains(from, role) })
 	if i < 0 || slices.Contains(from, eventstore.RoleAll) {
@@ -55,11 +56,13 @@ func newReader(from, to []string) string {
 	return to[i]
 }
 
-// compareDefaults reports default access lists and policies that let a user read more on the target.
+// compareDefaults reports a problem if the target's default ACLs or authorization policies could let users read more
+// than they can in the source.
 func (v *Verifier) compareDefaults(ctx context.Context, r *Report) error {
 	if v.AcceptAccess {
 		return nil
 	}
+
 	var both [2]permissions
 	err := parallel.Each(ctx, 2, []*side{v.from, v.to}, func(ctx context.Context, d *side) (err error) {
 		both[d.index], err = d.readPermissions(ctx)
@@ -68,6 +71,7 @@ func (v *Verifier) compareDefaults(ctx context.Context, r *Report) error {
 	if err != nil {
 		return v.noteRefused(err, "the default ACLs were not verified")
 	}
+
 	const advice = "; fix this, or pass --accept access"
 	from, to := &both[source], &both[target]
 	if role := newReader(from.readers(eventstore.AllStreams, &from.ofAll, access.Read), to.readers(eventstore.AllStreams, &to.ofAll, access.Read)); role != "" {
@@ -76,6 +80,7 @@ func (v *Verifier) compareDefaults(ctx context.Context, r *Report) error {
 	if len(from.policies) > 0 && !streammeta.Same(from.policies, to.policies) {
 		v.add(r, policySettings, differs("the source has authorization policies that are missing or different on the target"+advice))
 	}
+
 	for _, s := range v.streams {
 		for _, right := range []access.Right{access.Read, access.MetaRead} {
 			role := newReader(from.defaults.Of(s.name)[right], to.defaults.Of(s.name)[right])
@@ -88,7 +93,7 @@ func (v *Verifier) compareDefaults(ctx context.Context, r *Report) error {
 	return nil
 }
 
-// noteRefused adds a note for a read that the user may not make, and returns any other error.
+// noteRefused turns an "access denied" error into a note in the report. It returns any other error unchanged.
 func (v *Verifier) noteRefused(err error, what string) error {
 	p, other := refused(err)
 	if other != nil || p.kind != isUnreadable {
@@ -98,7 +103,7 @@ func (v *Verifier) noteRefused(err error, what string) error {
 	return nil
 }
 
-// ofProjection is what a system projection writes when it creates a stream.
+// ofProjection is the default metadata that a system projection writes when it creates a stream.
 var ofProjection = &metadata{data: []byte(`{"$acl":{"$r":"$all","$mr":"$all"}}`), obeyed: true}
 
 func (d *side) recordProjected(name string, m *metadata) {
@@ -109,14 +114,15 @@ func (d *side) recordProjected(name string, m *metadata) {
 	}
 }
 
-// compareProjected compares the metadata that users have set on the streams of projections, such as the access list of
-// $ce-salary. Their $tb is not copied, because the links get other numbers.
+// compareProjected compares the metadata that users have set on projection streams, such as the ACL of $ce-salary. It
+// ignores $tb, which is not copied because the links have different event numbers on the target.
 func (v *Verifier) compareProjected(ctx context.Context, r *Report) error {
 	for _, name := range slices.Sorted(maps.Keys(v.to.projected)) {
 		if v.from.projected[name] == nil {
 			v.notes.Add("these projection streams have custom metadata only on the target", quote(name))
 		}
 	}
+
 	for _, name := range slices.Sorted(maps.Keys(v.from.projected)) {
 		want, got := v.from.projected[name], v.to.projected[name]
 		if v.to.blind {
@@ -131,6 +137,7 @@ func (v *Verifier) compareProjected(ctx context.Context, r *Report) error {
 				continue
 			}
 		}
+
 		if key := differentKey(want, got); key != "" {
 			v.add(r, "stream "+quote(name), differs("its metadata differs in %s", key))
 		}

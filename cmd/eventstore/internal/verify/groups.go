@@ -35,24 +35,28 @@ func (k groupKey) parked() string {
 	return groupconfig.Prefix + k.stream + "::" + k.name + groupconfig.ParkedSuffix
 }
 
-// creation is the moment at which a group was created. A group that begins at the end, and has no checkpoint, begins there.
+// creation records where the log and the stream ended when a group was created. A group that is configured to start at
+// the end starts there, until it has a checkpoint.
 type creation struct {
 	position eventstore.Position
-	last     int64 // the last event of its stream at that moment
-	exact    bool  // otherwise a scavenge may have removed an earlier moment
+	last     int64 // the number of the stream's last event when the group was created
+	exact    bool  // false if a scavenge may have removed an earlier record of the group
 }
 
-// creations has the groups in one event of a stream that stores groups.
+// creations tracks when each group was created, as we read successive versions of a server's group configuration.
 type creations struct {
-	next int64 // the number of the next event
+	next int64 // the event number that the next version of the configuration should have
 	of   map[groupKey]creation
 }
 
+// recordGroups processes one version of a server's group configuration. A group that was not in the previous version is
+// recorded as created at this position.
 func (v *Verifier) recordGroups(d *side, r *eventstore.ResolvedEvent) error {
 	groups, err := groupconfig.Decode(r.Event)
 	if err != nil {
 		return &readError{d, err}
 	}
+
 	before, now := cmp.Or(d.creations[r.Event.Stream], new(creations)), &creations{r.Event.Number + 1, make(map[groupKey]creation)}
 	for i := range groups {
 		key := keyOf(&groups[i])
@@ -65,6 +69,7 @@ func (v *Verifier) recordGroups(d *side, r *eventstore.ResolvedEvent) error {
 		}
 		now.of[key] = c
 	}
+
 	d.creations[strings.Clone(r.Event.Stream)] = now
 	return nil
 }
@@ -78,10 +83,11 @@ func (d *side) creationOf(key groupKey) (creation, bool) {
 	return creation{}, false
 }
 
-// readGroups returns the selected groups of a server.
+// readGroups returns a server's groups on the streams that are selected for verification.
 func (v *Verifier) readGroups(ctx context.Context, d *side) ([]groupconfig.Group, error) {
 	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
+
 	groups, err := groupconfig.Read(ctx, d.client)
 	if err != nil {
 		return nil, &readError{d, err}
@@ -89,10 +95,10 @@ func (v *Verifier) readGroups(ctx context.Context, d *side) ([]groupconfig.Group
 	return slices.DeleteFunc(groups, func(g groupconfig.Group) bool { return !v.Select.HasGroupsOf(g.Stream) }), nil
 }
 
-// stamp changes whenever a group changes.
+// stamp is a snapshot of a group's state. We compare two stamps to find out whether the group changed in between.
 type stamp struct {
 	settings                   string
-	checkpoint, parked, replay int64 // the numbers of the last ones
+	checkpoint, parked, replay int64 // the last event numbers of the checkpoint stream, parked stream and its metadata
 }
 
 func (d *side) readStamp(ctx context.Context, g *groupconfig.Group) (s stamp, err error) {
@@ -113,12 +119,14 @@ func (v *Verifier) RememberGroups(ctx context.Context) {
 	if !v.Groups {
 		return
 	}
+
 	groups, err := v.readGroups(ctx, v.from)
 	stamps := make([]stamp, len(groups))
 	err = cmp.Or(err, parallel.Range(ctx, manyReads, len(groups), func(ctx context.Context, i int) (err error) {
 		stamps[i], err = v.from.readStamp(ctx, &groups[i])
 		return err
 	}))
+
 	if err == nil {
 		byKey := make(map[groupKey]stamp, len(groups))
 		for i := range groups {
@@ -128,22 +136,24 @@ func (v *Verifier) RememberGroups(ctx context.Context) {
 	}
 }
 
-// group is a group of the source.
+// group holds the state and the result of comparing one of the source's groups with its copy.
 type group struct {
 	groupKey
 
-	in       [2]*groupconfig.Group // that of the target is nil if it has none
+	in       [2]*groupconfig.Group // the configuration on each server; nil if the target lacks the group
 	places   [2]place
-	problem  *problem // in its settings or its parked messages
-	skipped  string   // an event that the source has not handled, and that the target does not deliver
-	repeated string   // one that the source has handled, and that the target delivers again
+	problem  *problem // a difference in the settings or the parked messages
+	skipped  string   // an event that is unhandled in the source, but that the target would skip
+	repeated string   // an event that is handled in the source, but that the target would redeliver
 }
 
-// compareGroups compares the groups. Its cost depends on their number and on their parked messages.
+// compareGroups compares the settings, positions and parked messages of the groups on both servers. Its cost depends on
+// the number of groups and parked messages.
 func (v *Verifier) compareGroups(ctx context.Context, r *Report) error {
 	if !v.Groups {
 		return nil
 	}
+
 	var stored [2][]groupconfig.Group
 	err := parallel.Each(ctx, 2, []*side{v.from, v.to}, func(ctx context.Context, d *side) (err error) {
 		stored[d.index], err = v.readGroups(ctx, d)
@@ -152,6 +162,7 @@ func (v *Verifier) compareGroups(ctx context.Context, r *Report) error {
 	if err != nil {
 		return v.groupsRefused(r, err)
 	}
+
 	r.Groups = len(stored[source])
 	groups, byKey := make([]*group, r.Groups), make(map[groupKey]*group)
 	for i := range groups {
@@ -168,6 +179,7 @@ func (v *Verifier) compareGroups(ctx context.Context, r *Report) error {
 			v.notes.Add(noteGroupOnly, key.String())
 		}
 	}
+
 	err = parallel.Each(ctx, manyGroups, groups, func(ctx context.Context, g *group) (err error) {
 		g.problem, err = v.compareGroup(ctx, g)
 		if err != nil {
@@ -178,6 +190,7 @@ func (v *Verifier) compareGroups(ctx context.Context, r *Report) error {
 	if err == nil {
 		err = v.comparePositionsInLog(ctx, groups)
 	}
+
 	for _, g := range groups {
 		if err == nil {
 			err = v.addGroup(ctx, r, g)
@@ -186,10 +199,11 @@ func (v *Verifier) compareGroups(ctx context.Context, r *Report) error {
 	return err
 }
 
-// manyGroups is how many groups are compared at the same time.
+// manyGroups limits how many groups we compare concurrently.
 const manyGroups = 64
 
-// groupsRefused handles an error of reading the groups. It is no problem if the log of the source has none.
+// groupsRefused handles an error from listing a server's groups. A rejected read is a problem only if the source's log
+// shows a selected group. Otherwise there was nothing to copy, and a note is enough.
 func (v *Verifier) groupsRefused(r *Report, err error) error {
 	p, err := refused(err)
 	for _, list := range v.from.creations {
@@ -200,6 +214,7 @@ func (v *Verifier) groupsRefused(r *Report, err error) error {
 			}
 		}
 	}
+
 	if err == nil {
 		v.notes.Add("the source has no groups, and the target's groups were not verified, because "+p.text, "")
 	}
@@ -215,6 +230,7 @@ func (v *Verifier) compareGroup(ctx context.Context, g *group) (*problem, error)
 		return differs("its filter is %s on the target but "+
 			"%s in the source", cmp.Or(to.Filter.String(), "none"), cmp.Or(from.Filter.String(), "none")), nil
 	}
+
 	want, got := reflect.ValueOf(effective(from)), reflect.ValueOf(effective(to))
 	for i := range want.NumField() {
 		if !want.Field(i).Equal(got.Field(i)) {
@@ -222,23 +238,25 @@ func (v *Verifier) compareGroup(ctx context.Context, g *group) (*problem, error)
 				"%#v in the source", want.Type().Field(i).Tag.Get("json"), got.Field(i), want.Field(i)), nil
 		}
 	}
+
 	if p, err := v.findPlaces(ctx, g); p != nil || err != nil {
 		return p, err
 	}
 	return v.compareParked(ctx, g)
 }
 
-// effective returns the settings of a group with one value for each meaning.
+// effective normalizes a group's settings, so that values with the same meaning compare as equal.
 func effective(g *groupconfig.Group) groupconfig.Settings {
 	const never = math.MaxInt32
 	s := g.Settings
-	s.ResolveLinks = s.ResolveLinks && g.Filter == nil // a copy creates a filtered group with raw links
+	s.ResolveLinks = s.ResolveLinks && g.Filter == nil // a copy disables link resolution for filtered groups
 	s.MessageTimeout = cmp.Or(s.MessageTimeout, never)
 	s.CheckpointAfter = cmp.Or(s.CheckpointAfter, never)
 	return s
 }
 
-// addGroup adds the problem of a group to the report, or a note if a consumer or the server explains it.
+// addGroup adds a group's difference to the report, if it has one. The difference becomes a mere note if the group's
+// normal activity on either server explains it.
 func (v *Verifier) addGroup(ctx context.Context, r *Report, g *group) error {
 	p, harmless := g.problem, false
 	switch {
@@ -251,16 +269,20 @@ func (v *Verifier) addGroup(ctx context.Context, r *Report, g *group) error {
 	default:
 		return nil
 	}
-	// A copy leaves a group alone that runs on the target. With a filter, its checkpoint moves even without a consumer.
+
+	// A copy does not overwrite a group that already has a checkpoint on the target, so its position may differ. A
+	// filtered group can get such a checkpoint even without a consumer.
 	if g.problem == nil && g.places[target].stored && (!v.alone || harmless && g.in[target].Filter != nil) {
 		v.notes.Add(noteGroupRuns, g.String())
 		return nil
 	}
+
 	if remembered := v.remembered.Load(); remembered != nil && p.kind != isUnreadable {
 		now, err := v.from.readStamp(ctx, g.in[source])
 		if err != nil {
 			return err
 		}
+
 		before := (*remembered)[g.groupKey]
 		explained := before.settings != now.settings || harmless && before.checkpoint != now.checkpoint ||
 			g.problem != nil && (before.parked != now.parked || before.replay != now.replay)
@@ -272,6 +294,7 @@ func (v *Verifier) addGroup(ctx context.Context, r *Report, g *group) error {
 			p = behind("%s; it changed in the source during the last round", p.text)
 		}
 	}
+
 	v.add(r, g.String(), p)
 	return nil
 }

@@ -14,22 +14,22 @@ import (
 	"github.com/goeventstore/eventstore/internal/protocol/streammeta"
 )
 
-// The indexes of the two servers in pairs.
+// These constants index the two-element arrays that hold one value per server.
 const (
 	source = 0
 	target = 1
 )
 
-// side is a server, and what its log has told about it.
+// side is one of the two servers, along with what we have learned from reading its log.
 type side struct {
 	index  int
 	client *eventstore.Client
-	blind  bool // the user may not read $all
+	blind  bool // the user is not allowed to read $all on this server
 
-	end       *eventstore.ResolvedEvent // the last event of the log at the last look, or nil
-	read      eventstore.Position       // the log is read up to here
-	projected map[string]*metadata      // those that users have set on the streams of projections
-	creations map[string]*creations     // by the stream that stores the groups
+	end       *eventstore.ResolvedEvent // the log's last event when we last checked, or nil
+	read      eventstore.Position       // we have read the log up to this position
+	projected map[string]*metadata      // the metadata that users have set on projection streams, by stream
+	creations map[string]*creations     // when groups were created, by the stream that stores their configuration
 }
 
 func newSide(index int, client *eventstore.Client) *side {
@@ -44,23 +44,24 @@ func (d *side) forget() {
 
 func (d *side) String() string { return [...]string{"the source", "the target"}[d.index] }
 
-// trace is what the log of one server has of a stream.
+// trace summarizes what one server's log contains for a stream.
 type trace struct {
 	last     int64     // the highest event number, or -1
-	metadata *metadata // the latest, or nil
+	metadata *metadata // the stream's latest metadata, or nil
 	deleted  int64     // the commit position of the delete, or 0 if the stream is not deleted
-	hard     bool      // the delete is a hard one
-	written  int64     // the commit position of its last event
-	count    int64     // of its events
-	sum      uint64    // of their hashes
+	hard     bool      // the stream is hard-deleted rather than soft-deleted
+	written  int64     // the commit position of the stream's last event
+	count    int64     // how many events of the stream are in the log
+	sum      uint64    // the sum of the events' hashes, for comparing the two logs cheaply
 }
 
-// findEnd finds the end of the log. It reports whether the server has lost the event at which the log ended before. Either
-// the server has restarted with another database, or a scavenge has removed the event.
+// findEnd updates d.end to the last event of the log, and reports whether the previous last event has disappeared. That
+// happens if the server restarts with another database, or if a scavenge removes the event.
 func (d *side) findEnd(ctx context.Context) (lost bool, err error) {
 	if d.blind {
 		return false, nil
 	}
+
 	before := d.end
 	d.end, _, err = d.final(ctx, eventstore.AllStreams)
 	d.blind = d.index == target && errors.Is(err, eventstore.ErrAccessDenied)
@@ -70,10 +71,13 @@ func (d *side) findEnd(ctx context.Context) (lost bool, err error) {
 	if err != nil || before == nil {
 		return false, err
 	}
+
 	now := d.end
 	if now != nil && now.Position.Compare(before.Position) > 0 {
 		now, _, err = d.first(ctx, eventstore.AllStreams, eventstore.AtPosition(before.Position))
-		if err != nil && (ctx.Err() != nil || errors.Is(err, context.DeadlineExceeded)) { // in another log, the position may not be valid
+		// Only a timeout or cancellation is an error. Any other failure counts as a lost event, because a different
+		// database may reject the position as invalid.
+		if err != nil && (ctx.Err() != nil || errors.Is(err, context.DeadlineExceeded)) {
 			return false, err
 		}
 	}
@@ -87,9 +91,11 @@ func (d *side) endPosition() eventstore.Position {
 	return d.end.Position
 }
 
-// readLogs reads what is new in both logs. It reads that of the source up to a position, or to its end for nil.
+// readLogs reads the new events in both logs to find the streams that have changed. It reads the source's log up to
+// upTo, or to its end if upTo is nil.
 func (v *Verifier) readLogs(ctx context.Context, upTo *eventstore.Position) error {
-	// The target is first. So if a copy is running, the part of the source has each event of the part of the target.
+	// Find the target's end first. Otherwise, a running copy could give the target events that are beyond the end that
+	// we found for the source.
 	for _, d := range []*side{v.to, v.from} {
 		if lost, err := d.findEnd(ctx); err != nil {
 			return err
@@ -99,16 +105,19 @@ func (v *Verifier) readLogs(ctx context.Context, upTo *eventstore.Position) erro
 			v.startOver()
 		}
 	}
+
 	for _, s := range v.later {
 		s.later = false
 	}
 	v.later = nil
+
 	if v.to.blind {
 		v.notes.Add(noteBlind, "")
-		if v.newest != nil { // a target that loses events loses the newest
+		if v.newest != nil { // recheck the newest stream, because a target that loses data loses that first
 			v.markChanged(v.newest)
 		}
 	}
+
 	limit := v.from.endPosition()
 	if upTo != nil {
 		limit = *upTo
@@ -119,7 +128,7 @@ func (v *Verifier) readLogs(ctx context.Context, upTo *eventstore.Position) erro
 	return v.readLog(ctx, v.to, v.to.endPosition(), startOfTarget, startOfStreams)
 }
 
-// startOver forgets everything but the names of the streams.
+// startOver discards all results, so that every known stream is compared again from the beginning.
 func (v *Verifier) startOver() {
 	v.from.forget()
 	v.to.forget()
@@ -136,6 +145,7 @@ func (v *Verifier) readLog(ctx context.Context, d *side, upTo eventstore.Positio
 	if upTo.Compare(after) <= 0 {
 		return nil
 	}
+
 	d.read = upTo
 	return d.openLog(after, upTo, v.Select.Filter()).each(ctx, func(r *eventstore.ResolvedEvent) error {
 		v.show(start, end, r.Position.Commit-after.Commit, upTo.Commit-after.Commit)
@@ -157,7 +167,8 @@ func (v *Verifier) readLog(ctx context.Context, d *side, upTo eventstore.Positio
 	})
 }
 
-// selected returns the entry of a stream, or nil if the stream is not selected.
+// selected returns the state of a stream, creating it on first use. It returns nil if the stream is not selected for
+// verification.
 func (v *Verifier) selected(name string) *stream {
 	s := v.byName[name]
 	if s == nil && v.Select.Has(name) {
@@ -174,7 +185,7 @@ func (v *Verifier) markChanged(s *stream) {
 	}
 }
 
-// record records the next event of a stream or of its metadata in a log.
+// record updates the stream's summary with an event or metadata event from one server's log.
 func (s *stream) record(index int, r *eventstore.ResolvedEvent, isMetadata bool) {
 	e, t := r.Event, &s.in[index]
 	switch {
@@ -184,7 +195,7 @@ func (s *stream) record(index int, r *eventstore.ResolvedEvent, isMetadata bool)
 			t.deleted = r.Position.Commit
 		}
 		if other := s.in[source].metadata; other != nil && bytes.Equal(other.data, e.Data) {
-			t.metadata.data = other.data
+			t.metadata.data = other.data // share equal bytes to save memory
 		}
 	case e.Type == "$streamDeleted" && e.Number >= math.MaxInt32:
 		t.deleted, t.hard = r.Position.Commit, true
@@ -202,7 +213,7 @@ func (s *stream) record(index int, r *eventstore.ResolvedEvent, isMetadata bool)
 
 var seed = maphash.MakeSeed()
 
-// hash returns a hash of everything that a copy keeps of an event.
+// hash returns a hash of the event fields that a copy must preserve.
 func hash(e *eventstore.Event) uint64 {
 	return maphash.Comparable(seed, struct {
 		number                    int64
@@ -212,7 +223,7 @@ func hash(e *eventstore.Event) uint64 {
 	}{e.Number, e.ID, maphash.String(seed, e.Type), maphash.Bytes(seed, e.Data), maphash.Bytes(seed, e.Metadata), e.JSON})
 }
 
-// deletedInLogs reports whether both logs end a stream with the same delete.
+// deletedInLogs reports whether both logs show that the stream was deleted in the same way, and not written since.
 func (s *stream) deletedInLogs() bool {
 	from, to := &s.in[source], &s.in[target]
 	if from.deleted == 0 || to.deleted == 0 || from.hard || to.hard {
@@ -222,30 +233,35 @@ func (s *stream) deletedInLogs() bool {
 		from.metadata.rules().TruncateBefore == streammeta.Deleted
 }
 
-// equalInLogs reports whether both logs have the same events of a stream, each once and from the first one on, and nothing
-// that can hide one.
+// equalInLogs reports whether the logs alone show that a stream is equal on both servers. Both logs must have the same
+// events, starting at 0 and without gaps or duplicates. No delete or metadata rule may be able to hide an event.
 func (s *stream) equalInLogs() bool {
 	from, to := &s.in[source], &s.in[target]
 	if s.twice != nil || from.count == 0 || from.count != from.last+1 || from.last != to.last || from.sum != to.sum || from.deleted+to.deleted != 0 {
 		return false
 	}
+
 	if from.metadata == nil || to.metadata == nil {
 		return from.metadata == to.metadata
 	}
+
 	rules := from.metadata.rules()
 	return from.metadata.obeyed && to.metadata.obeyed && bytes.Equal(from.metadata.data, to.metadata.data) &&
 		rules.MaxAge == 0 && rules.MaxCount == 0 && rules.TruncateBefore == 0
 }
 
-// findLater finds the streams that a server has changed after the part of its log that is read.
+// findLater marks the streams that were written after the part of the log that this round covers. These writes can
+// cause temporary differences, so the streams are left for the next round.
 func (v *Verifier) findLater(ctx context.Context, d *side) error {
 	if d.blind {
 		return nil
 	}
+
 	end, _, err := d.final(ctx, eventstore.AllStreams)
 	if end == nil {
 		return err
 	}
+
 	return d.openLog(d.read, end.Position, v.Select.Filter()).each(ctx, func(r *eventstore.ResolvedEvent) error {
 		if s := v.selected(strings.TrimPrefix(r.Event.Stream, streammeta.Prefix)); s != nil && !s.later {
 			s.later, v.later = true, append(v.later, s)

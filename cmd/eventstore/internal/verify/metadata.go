@@ -14,11 +14,11 @@ import (
 func quote(name string) string { return strconv.Quote(name) }
 func itoa(n int64) string      { return strconv.FormatInt(n, 10) }
 
-// metadata is a metadata event. nil stands for a stream without one.
+// metadata is a stream's metadata event. A nil pointer means that the stream has no metadata.
 type metadata struct {
 	data     []byte
-	obeyed   bool  // servers do not ignore the data
-	replaces bool  // the stream has had other metadata before
+	obeyed   bool  // false if the data is malformed or not marked as JSON, so that servers ignore it
+	replaces bool  // this is not the stream's first metadata event
 	created  int64 // in nanoseconds since 1970
 }
 
@@ -47,7 +47,8 @@ func (m *metadata) softDeleted() bool {
 	return rules.SoftDeleted()
 }
 
-// values returns the keys that are no rules, with their values.
+// values returns the metadata's keys and values, except for $acl, $maxAge, $maxCount and $tb, which we compare
+// separately.
 func (m *metadata) values() map[string]string {
 	if m == nil || !m.obeyed {
 		return nil
@@ -59,29 +60,35 @@ func (m *metadata) values() map[string]string {
 	return values
 }
 
-// quotes reports whether the metadata have the text of others, as a copy has of metadata that its source ignores.
+// quotes reports whether m contains the text of other as an inactive string value. That is how a copy preserves
+// metadata that the source server ignores.
 func (m *metadata) quotes(other *metadata) bool {
 	got := m.values()[streammeta.KeyIgnored]
 	if got == "" || other == nil {
 		return false
 	}
+
 	withoutMark := bytes.TrimPrefix(other.data, []byte("\uFEFF"))
 	return got == streammeta.Values(streammeta.Quote(other.data))[streammeta.KeyIgnored] ||
 		got == streammeta.Values(streammeta.Quote(withoutMark))[streammeta.KeyIgnored]
 }
 
-// differentKey names a key other than $tb in which the meaning of metadata differs, or returns "".
+// differentKey returns a key whose meaning differs between two streams' metadata, or "" if there is none. It does not
+// compare $tb.
 func differentKey(from, to *metadata) string {
 	if from == nil && to == nil || from != nil && to != nil && from.obeyed == to.obeyed && bytes.Equal(from.data, to.data) {
 		return ""
 	}
+
 	want, got := from.rules(), to.rules()
 	for right := range want.ACL {
 		if a, b := want.ACL[right], got.ACL[right]; (a == nil) != (b == nil) || !sameSet(a, b) {
 			return "$acl"
 		}
 	}
-	// An old source ignores some rules that others obey. If it does not, the streams show different events.
+
+	// Old servers ignore some metadata that newer servers apply, and a copy stores that metadata as inactive text.
+	// Expect no limits on the target then. If the source does apply them, comparing the events will reveal it.
 	quoted := to.quotes(from)
 	if quoted {
 		want.MaxAge, want.MaxCount = 0, 0
@@ -91,9 +98,11 @@ func differentKey(from, to *metadata) string {
 		return "$maxAge"
 	case want.MaxCount != got.MaxCount:
 		return "$maxCount"
-	case quoted, from != nil && !from.obeyed && len(from.data) > 0: // earlier releases have copied some of the keys
+	// Skip the remaining keys of metadata that the source ignores, because older releases copied some of them.
+	case quoted, from != nil && !from.obeyed && len(from.data) > 0:
 		return ""
 	}
+
 	a, b := from.values(), to.values()
 	for _, key := range slices.Concat(slices.Sorted(maps.Keys(a)), slices.Sorted(maps.Keys(b))) {
 		if a[key] != b[key] {

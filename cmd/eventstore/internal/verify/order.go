@@ -10,10 +10,10 @@ import (
 	"github.com/goeventstore/eventstore/internal/protocol/streammeta"
 )
 
-// The order of $all is that of the shared events: those that both servers show in their streams. Fillers, metadata and hidden
-// events are in other places, or only in one log.
+// We compare the order of $all using only shared events, which are the events that are readable in their streams on
+// both servers. Fillers, metadata and hidden events may be at different positions, or in only one log.
 
-// event names a shared event.
+// event identifies an event that is readable on both servers.
 type event struct {
 	stream *stream
 	number int64
@@ -21,7 +21,7 @@ type event struct {
 
 func (e event) String() string { return quote(itoa(e.number) + "@" + e.stream.name) }
 
-// shared returns the shared event for an event of a log. Its stream is nil if there is none.
+// shared returns the identity of a log event if the event is readable on both servers, and otherwise the zero value.
 func (v *Verifier) shared(e *eventstore.Event) event {
 	s := v.byName[e.Stream]
 	if s == nil || !s.has(e.Number) || e.Number > min(s.in[source].last, s.in[target].last) || s.twice[e.Number] {
@@ -30,19 +30,20 @@ func (v *Verifier) shared(e *eventstore.Event) event {
 	return event{s, e.Number}
 }
 
-// cut is a place in both logs with the same shared events before it. In an ordered copy, each gap between two shared events
-// is one. To compare the positions of a group, it is enough to read the logs between two cuts.
+// cut is a point at which the two logs line up: both have the same set of shared events before it. If the copy
+// preserved the order, every gap between shared events is such a point. To compare a group's positions, we need to read
+// only the part of the logs between two of these points.
 type cut struct {
-	before, after [2]eventstore.Position // of the last shared event before the cut, and of the first one after it
+	before, after [2]eventstore.Position // the positions of the shared events on either side, in each log
 }
 
-// cutEvery is how many bytes of a log are between two cuts that are kept, at least.
+// cutEvery is the minimum distance, in bytes of log, between the alignment points that we keep. It limits memory use.
 const cutEvery = 64 << 10
 
-// order is the state of the comparison of the logs.
+// order holds the state of comparing the event order of the two logs, so that each round can resume it.
 type order struct {
-	read    [2]eventstore.Position // the logs are compared up to here
-	last    [2]eventstore.Position // of the last shared event
+	read    [2]eventstore.Position // we have compared each log up to this position
+	last    [2]eventstore.Position // the position of the last shared event in each log
 	cuts    []cut
 	problem *problem
 }
@@ -52,7 +53,8 @@ func newOrder() order {
 	return order{read: start, last: start}
 }
 
-// addCut records the cut before the next shared events, unless the last one is near.
+// addCut records that the two logs line up just before the positions in next. It skips the point if it is close to the
+// previous point in both logs.
 func (o *order) addCut(next [2]eventstore.Position) {
 	if n := len(o.cuts); n > 0 {
 		if near := o.cuts[n-1].after; next[source].Commit-near[source].Commit < cutEvery && next[target].Commit-near[target].Commit < cutEvery {
@@ -62,17 +64,17 @@ func (o *order) addCut(next [2]eventstore.Position) {
 	o.cuts = append(o.cuts, cut{o.last, next})
 }
 
-// walk reads the shared events of a log.
+// walk iterates over one server's log, yielding only the events that are readable on both servers.
 type walk struct {
 	*cursor
 
-	event    event // the head. Its stream is nil at the end
+	event    event // the current event; its stream is nil at the end of the log
 	position eventstore.Position
-	count    int64             // how many are before the head
-	deletes  map[*stream]int64 // the count at the delete of each deleted stream
+	count    int64             // how many shared events precede the current event
+	deletes  map[*stream]int64 // for each deleted stream, how many shared events precede its delete
 }
 
-// advance moves to the next shared event.
+// advance moves to the next event that is readable on both servers, and records any stream deletes that it passes.
 func (w *walk) advance(ctx context.Context, v *Verifier) error {
 	for {
 		r, err := w.head(ctx)
@@ -80,6 +82,7 @@ func (w *walk) advance(ctx context.Context, v *Verifier) error {
 			w.event = event{}
 			return err
 		}
+
 		w.take()
 		w.event, w.position = v.shared(r.Event), r.Position
 		if w.event.stream != nil {
@@ -91,24 +94,30 @@ func (w *walk) advance(ctx context.Context, v *Verifier) error {
 	}
 }
 
-// compareOrder compares the parts of the logs that were read since its last call, and records cuts.
+// compareOrder checks that the new parts of both logs have their events in the same order. It also records points at
+// which the logs line up, which we need later to compare the positions of groups.
 func (v *Verifier) compareOrder(ctx context.Context) error {
 	o := &v.order
 	if v.to.blind || v.Unordered && !v.Groups {
 		return nil
 	}
+
 	var walks [2]*walk
 	for i, d := range []*side{v.from, v.to} {
 		walks[i] = &walk{cursor: d.openLog(o.read[i], d.read, v.Select.Filter()), deletes: make(map[*stream]int64)}
 		defer walks[i].close()
 	}
+
 	start := o.read[source].Commit
 	o.read = [2]eventstore.Position{v.from.read, v.to.read}
 	if err := parallel.Each(ctx, 2, walks[:], func(ctx context.Context, w *walk) error { return w.advance(ctx, v) }); err != nil {
 		return err
 	}
+
 	from, to := walks[source], walks[target]
-	var imbalance uint64 // the sum of the hashes of the events of the source so far, less that of the target
+	// imbalance is zero when both logs have yielded the same set of events, in any order. It is the sum of the source's
+	// event hashes minus the sum of the target's.
+	var imbalance uint64
 	for from.event.stream != nil || to.event.stream != nil {
 		if from.event != to.event && !v.Unordered && o.problem == nil {
 			if err := v.checkMismatch(ctx, from, to); err != nil {
@@ -116,12 +125,14 @@ func (v *Verifier) compareOrder(ctx context.Context) error {
 			}
 			continue
 		}
+
 		if imbalance == 0 && from.event.stream != nil && to.event.stream != nil {
 			o.addCut([2]eventstore.Position{from.position, to.position})
 		}
 		if from.event != to.event {
 			imbalance += maphash.Comparable(seed, from.event) - maphash.Comparable(seed, to.event)
 		}
+
 		v.show(startOfOrder, endOfRound, from.position.Commit-start, v.from.read.Commit-start)
 		for i, w := range walks {
 			if w.event.stream != nil {
@@ -133,6 +144,7 @@ func (v *Verifier) compareOrder(ctx context.Context) error {
 			}
 		}
 	}
+
 	for s, want := range from.deletes {
 		if to.deletes[s] > want && !v.Unordered && o.problem == nil {
 			v.notes.Add(noteLateDelete, quote(s.name))
@@ -141,14 +153,15 @@ func (v *Verifier) compareOrder(ctx context.Context) error {
 	return nil
 }
 
-// checkMismatch handles different heads. Either one of them was hidden and scavenged after its stream was compared, or the
-// order differs.
+// checkMismatch handles the case that the two logs have different events next, and decides whether their order differs.
 func (v *Verifier) checkMismatch(ctx context.Context, from, to *walk) error {
+	// An event may have been hidden and scavenged on one server since we compared its stream. If so, skip it.
 	for _, pair := range [][2]*walk{{from, to}, {to, from}} {
 		w, e := pair[0], pair[0].event
 		if e.stream == nil {
 			continue
 		}
+
 		shown, err := pair[1].side.shows(ctx, e.stream.name, e.number)
 		if err != nil {
 			return err
@@ -158,6 +171,7 @@ func (v *Verifier) checkMismatch(ctx context.Context, from, to *walk) error {
 			return w.advance(ctx, v)
 		}
 	}
+
 	const advice = "; if no reader needs the order, pass --accept order"
 	switch {
 	case from.event.stream == nil:

@@ -14,7 +14,8 @@ import (
 
 const linkType = "$>"
 
-// parseLink returns the event that a link points to. The number is -1 if the text is no link.
+// parseLink parses a link such as "3@order-2" into a stream and an event number. The number is -1 if text is not a
+// link.
 func parseLink(text string) (stream string, number int64) {
 	digits, stream, _ := strings.Cut(text, "@")
 	number, err := strconv.ParseInt(digits, 10, 64)
@@ -24,8 +25,8 @@ func parseLink(text string) (stream string, number int64) {
 	return stream, number
 }
 
-// readParked returns what the parked messages of a group point to, as NUMBER@STREAM. A link into the stream of a projection
-// has another number on each server, so it is followed. A message that is no link is named by its id.
+// readParked lists a group's parked messages in a form that can be compared between servers. A link is listed as the
+// NUMBER@STREAM of its target, and any other message by its event ID.
 func (d *side) readParked(ctx context.Context, key groupKey) (messages []string, err error) {
 	var indirect []int
 	err = d.open(key.parked(), eventstore.Start).each(ctx, func(r *eventstore.ResolvedEvent) error {
@@ -45,6 +46,8 @@ func (d *side) readParked(ctx context.Context, key groupKey) (messages []string,
 	if err != nil {
 		return nil, err
 	}
+
+	// Projection streams are numbered differently on each server, so follow links into them to the original event.
 	return messages, parallel.Each(ctx, manyGroups, indirect, func(ctx context.Context, i int) error {
 		stream, number := parseLink(messages[i])
 		link, _, err := d.first(ctx, stream, eventstore.At(number))
@@ -55,7 +58,8 @@ func (d *side) readParked(ctx context.Context, key groupKey) (messages []string,
 	})
 }
 
-// replays reports whether a parked message of a group has an event that a copy can have.
+// replays reports whether we can expect a copy to contain a parked message. That is not the case if, for example, the
+// message's event has been deleted or was written by the server itself.
 func (v *Verifier) replays(g *group, message string) bool {
 	name, number := parseLink(message)
 	if s := v.byName[name]; s != nil {
@@ -64,12 +68,14 @@ func (v *Verifier) replays(g *group, message string) bool {
 	return number < 0 && !strings.HasPrefix(message, "-1@") || number >= 0 && !scope.OfServer(name) && !scope.Renumbered(g.stream)
 }
 
-// compareParked compares the events that a replay of the parked messages of a group would deliver.
+// compareParked checks that replaying a group's parked messages would deliver the same events on both servers.
 func (v *Verifier) compareParked(ctx context.Context, g *group) (*problem, error) {
 	if scope.Matches(v.Select.Exclude, g.parked()) {
 		return nil, nil
 	}
-	surplus, count := make(map[string]int), 0 // of the source, and of both servers
+
+	// surplus is how many more times the source has each message than the target. count is the total on both servers.
+	surplus, count := make(map[string]int), 0
 	var own [2]*metadata
 	for _, d := range []*side{v.to, v.from} {
 		messages, err := d.readParked(ctx, g.groupKey)
@@ -79,6 +85,7 @@ func (v *Verifier) compareParked(ctx context.Context, g *group) (*problem, error
 		if err != nil {
 			return nil, err
 		}
+
 		for _, message := range messages {
 			if !v.replays(g, message) {
 				continue
@@ -90,6 +97,7 @@ func (v *Verifier) compareParked(ctx context.Context, g *group) (*problem, error
 			}
 		}
 	}
+
 	messages := slices.Sorted(maps.Keys(surplus))
 	extra := slices.IndexFunc(messages, func(message string) bool { return surplus[message] < 0 })
 	lacking := slices.IndexFunc(messages, func(message string) bool { return surplus[message] > 0 })

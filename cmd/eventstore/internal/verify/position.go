@@ -16,13 +16,14 @@ import (
 	"github.com/goeventstore/eventstore/internal/base/pause"
 )
 
-// place is where a group continues on one server.
+// place is the point at which a group resumes delivery on one server.
 type place struct {
 	at     eventstore.Checkpoint
-	stored bool // it is a checkpoint, and not the start in the settings
-	exact  bool // see creation
+	stored bool // the group has stored a checkpoint, rather than only a configured start
+	exact  bool // false if the point depends on a creation time that a scavenge may have obscured
 
-	// For a group on $all or on a projection, it delivers the events from this position in the log on.
+	// For a group on $all or on a projection stream, position is the log position from which it delivers events. It is
+	// valid only if inLog is true.
 	inLog    bool
 	position eventstore.Position
 }
@@ -31,7 +32,7 @@ func justAfter(p eventstore.Position) eventstore.Position {
 	return eventstore.Position{Commit: p.Commit, Prepare: p.Prepare + 1}
 }
 
-// nextNumber returns the first event number that a reader gets from a checkpoint.
+// nextNumber returns the number of the first event that a read from the checkpoint would return.
 func nextNumber(at eventstore.Checkpoint) int64 {
 	number, _ := at.Number()
 	if at.Exclusive() {
@@ -40,13 +41,14 @@ func nextNumber(at eventstore.Checkpoint) int64 {
 	return number
 }
 
-// readPlace returns the place of a group, or the reason why it is not known.
+// readPlace determines where a group resumes delivery on this server. If that is not possible, unknown says why.
 func (d *side) readPlace(ctx context.Context, g *groupconfig.Group, useCheckpoint bool) (p place, unknown string, err error) {
 	p = place{at: g.From, exact: true}
 	e, _, err := d.final(ctx, groupconfig.CheckpointStream(g.Stream, g.Name))
 	if err != nil {
 		return p, "", err
 	}
+
 	p.stored = e != nil && !strings.Contains(string(e.Event.Data), "-")
 	if p.stored && useCheckpoint {
 		if p.at.UnmarshalText([]byte("after "+strings.Trim(strings.TrimSpace(string(e.Event.Data)), `"`))) != nil {
@@ -54,6 +56,7 @@ func (d *side) readPlace(ctx context.Context, g *groupconfig.Group, useCheckpoin
 		}
 		return p, "", nil
 	}
+
 	if g.Err != nil {
 		return p, "their settings have an unknown format", nil //nolint:nilerr // the caller adds a note
 	}
@@ -70,10 +73,12 @@ func (d *side) readPlace(ctx context.Context, g *groupconfig.Group, useCheckpoin
 	return p, "", nil
 }
 
-// findPlaces finds the places of a group on both servers. For a stream that keeps its numbers, it compares them too.
+// findPlaces determines where a group resumes on each server. If the group's stream has the same event numbers on both,
+// it also records any event that the target would skip or repeat.
 func (v *Verifier) findPlaces(ctx context.Context, g *group) (*problem, error) {
 	for _, d := range []*side{v.from, v.to} {
-		// The server moves the checkpoint of a filtered group without a consumer, even past events that the group has to deliver.
+		// Ignore the target's checkpoint for a filtered group. The server advances that checkpoint even without a
+		// consumer, and even past events that the group has yet to deliver.
 		p, unknown, err := d.readPlace(ctx, g.in[d.index], d == v.from || g.in[target].Filter == nil)
 		g.places[d.index] = p
 		if err != nil {
@@ -84,17 +89,20 @@ func (v *Verifier) findPlaces(ctx context.Context, g *group) (*problem, error) {
 			return nil, nil
 		}
 	}
+
 	if scope.Renumbered(g.stream) {
 		return v.findPositions(ctx, g)
 	}
+
 	want, got := nextNumber(g.places[source].at), nextNumber(g.places[target].at)
-	if s := v.byName[g.stream]; s != nil { // hidden events are not delivered
+	if s := v.byName[g.stream]; s != nil { // hidden events are never delivered, so ignore them
 		first := min(s.first, max(s.in[source].last, s.in[target].last)+1)
 		if s.in[source].hard {
 			return nil, nil
 		}
 		want, got = max(want, first), max(got, first)
 	}
+
 	if got > want {
 		g.skipped = "event " + itoa(want)
 	} else if got < want {
@@ -103,14 +111,17 @@ func (v *Verifier) findPlaces(ctx context.Context, g *group) (*problem, error) {
 	return nil, nil
 }
 
-// projectionPatience is how long the stream of a projection may lack the link before a group without growing.
+// projectionPatience is how long a projection's stream may stop growing before we give up waiting for it to reach a
+// group's position.
 const projectionPatience = 10 * time.Second
 
-// findPositions converts the places of a group on $all or on a projection to positions in the logs.
+// findPositions converts a group's resume points to log positions. Groups on $all and on projection streams need this,
+// because their checkpoints cannot be compared directly between servers.
 func (v *Verifier) findPositions(ctx context.Context, g *group) (*problem, error) {
 	if v.to.blind {
 		return nil, nil
 	}
+
 	for _, d := range []*side{v.from, v.to} {
 		p := &g.places[d.index]
 		position, isPosition := p.at.Position()
@@ -124,7 +135,8 @@ func (v *Verifier) findPositions(ctx context.Context, g *group) (*problem, error
 			if err != nil {
 				return nil, err
 			}
-			// A projection writes the position of each event into the metadata of its link.
+
+			// A projection stores the original event's log position in the metadata of each link.
 			var about struct {
 				Commit  *int64 `json:"$c"`
 				Prepare int64  `json:"$p"`
@@ -149,7 +161,8 @@ func (v *Verifier) findPositions(ctx context.Context, g *group) (*problem, error
 	return nil, nil
 }
 
-// awaitLink returns the first link from a number on, or nil. It can wait for a projection that is behind.
+// awaitLink returns the first link at or after number in a projection's stream, or nil if there is none. If wait is
+// true, it keeps polling for as long as the projection is catching up.
 func (d *side) awaitLink(ctx context.Context, stream string, number int64, wait bool) (*eventstore.Event, error) {
 	for before, grown := int64(-1), time.Now(); ; {
 		link, _, err := d.first(ctx, stream, eventstore.At(number))
@@ -159,6 +172,7 @@ func (d *side) awaitLink(ctx context.Context, stream string, number int64, wait 
 		if err != nil || !wait {
 			return nil, err
 		}
+
 		_, last, err := d.final(ctx, stream)
 		if last > before {
 			before, grown = last, time.Now()
@@ -166,28 +180,32 @@ func (d *side) awaitLink(ctx context.Context, stream string, number int64, wait 
 		if err != nil || time.Since(grown) > projectionPatience {
 			return nil, err
 		}
+
 		if err := pause.For(ctx, settleTime); err != nil {
 			return nil, err
 		}
 	}
 }
 
-// stretch is the part of both logs between two cuts, with the groups whose positions are in it.
+// stretch is a range of both logs that we must read to compare the positions of some groups.
 type stretch struct {
-	start, end int // indexes of cuts
+	start, end int // the range's bounds, as indexes into the points at which the logs line up
 	groups     []*group
 }
 
-// comparePositionsInLog finds the events that the groups on $all and on projections skip or repeat. Before a cut that is
-// before both positions of a group, it has handled each event on both servers. After a cut that is after both, it has handled
-// none. So only the logs between these cuts are read, once for all groups that are near each other.
+// comparePositionsInLog finds events that groups on $all or on projection streams would skip or repeat on the target.
 func (v *Verifier) comparePositionsInLog(ctx context.Context, groups []*group) error {
 	cuts := append(slices.Clip(v.order.cuts), cut{v.order.last, [2]eventstore.Position{afterLog, afterLog}})
+
+	// For each group, find two points at which the logs line up, and which enclose its positions on both servers. The
+	// group has handled everything before the first point and nothing after the second, so only the events in between
+	// can differ.
 	var all []*stretch
 	for _, g := range groups {
 		if !g.places[target].inLog {
 			continue
 		}
+
 		from, to := g.places[source].position, g.places[target].position
 		start := sort.Search(len(cuts), func(i int) bool {
 			return cuts[i].before[source].Compare(from) >= 0 || cuts[i].before[target].Compare(to) >= 0
@@ -200,6 +218,8 @@ func (v *Verifier) comparePositionsInLog(ctx context.Context, groups []*group) e
 			all = append(all, &stretch{start, end, []*group{g}})
 		}
 	}
+
+	// Merge overlapping ranges, so that each part of the logs is read only once.
 	slices.SortFunc(all, func(a, b *stretch) int { return cmp.Compare(a.start, b.start) })
 	var joined []*stretch
 	for _, s := range all {
@@ -212,16 +232,19 @@ func (v *Verifier) comparePositionsInLog(ctx context.Context, groups []*group) e
 	if len(joined) == 0 {
 		return nil
 	}
+
 	categoryOf, err := v.from.readCategoryRule(ctx)
 	if err != nil {
 		return err
 	}
-	own := int64(-1) // the commit position of the last event in a stream that only the target has
+
+	own := int64(-1) // the commit position of the last event in any stream that exists only on the target
 	for _, s := range v.streams {
 		if !s.inSource {
 			own = max(own, s.in[target].written)
 		}
 	}
+
 	return parallel.Each(ctx, manyGroups, joined, func(ctx context.Context, s *stretch) error {
 		err := v.compareStretch(ctx, s.groups, cuts[s.start].after, cuts[s.end].before, categoryOf)
 		for _, g := range s.groups {
@@ -234,7 +257,8 @@ func (v *Verifier) comparePositionsInLog(ctx context.Context, groups []*group) e
 	})
 }
 
-// compareStretch compares the positions of groups with the shared events from first to last.
+// compareStretch reads both logs from first to last, and records for each group an event that the target would skip or
+// repeat.
 func (v *Verifier) compareStretch(ctx context.Context, groups []*group, first, last [2]eventstore.Position, categoryOf func(string) string) error {
 	read := func(d *side, f func(event, *eventstore.ResolvedEvent)) error {
 		c := d.open(eventstore.AllStreams, eventstore.AtPosition(first[d.index]), v.Select.Filter())
@@ -246,8 +270,11 @@ func (v *Verifier) compareStretch(ctx context.Context, groups []*group, first, l
 			return nil
 		})
 	}
+
 	slices.SortFunc(groups, func(a, b *group) int { return a.places[source].position.Compare(b.places[source].position) })
-	// From the number of a step on, so many of the sorted groups have not handled the events of a stream in the source.
+
+	// First, read the source to learn which groups have yet to handle each event. A step says that a stream's events
+	// from number on are unhandled by the first few sorted groups, and groups is how many.
 	type step struct {
 		number int64
 		groups int
@@ -264,6 +291,7 @@ func (v *Verifier) compareStretch(ctx context.Context, groups []*group, first, l
 	if err != nil {
 		return err
 	}
+
 	gets := make([]func(*eventstore.Event) bool, len(groups))
 	for i, g := range groups {
 		gets[i] = g.filter(categoryOf)
@@ -271,17 +299,21 @@ func (v *Verifier) compareStretch(ctx context.Context, groups []*group, first, l
 			v.notes.Add("the positions of these groups were compared without their filters, which only a server can evaluate", g.String())
 		}
 	}
+
+	// Then read the target, and check that each group would deliver exactly its unhandled events.
 	return read(v.to, func(e event, r *eventstore.ResolvedEvent) {
 		list := steps[e.stream]
 		at := sort.Search(len(list), func(i int) bool { return list[i].number > e.number })
-		if at == 0 { // it has expired, and the source has scavenged it
+		if at == 0 { // the event has expired and been scavenged in the source
 			return
 		}
+
 		for i, g := range groups {
 			switch unhandled, delivered := i < list[at-1].groups, g.places[target].position.Compare(r.Position) <= 0; {
 			case unhandled && !delivered && g.skipped == "" && gets[i](r.Event):
 				g.skipped = e.String()
-			case r.Event.Type == "$>" && g.stream != eventstore.AllStreams: // a projection does not list a link whose target it lacks
+			// Do not report a link as repeated, because projections omit links whose target is missing.
+			case r.Event.Type == "$>" && g.stream != eventstore.AllStreams:
 			case !unhandled && delivered && g.repeated == "" && !v.Unordered && v.order.problem == nil && gets[i](r.Event):
 				g.repeated = e.String()
 			}
@@ -289,7 +321,7 @@ func (v *Verifier) compareStretch(ctx context.Context, groups []*group, first, l
 	})
 }
 
-// filter returns a function that reports whether a group gets an event of the log.
+// filter returns a function that reports whether an event in $all belongs to the group's stream and passes its filter.
 func (g *group) filter(categoryOf func(string) string) func(*eventstore.Event) bool {
 	if category, ok := strings.CutPrefix(g.stream, scope.CategoryPrefix); ok {
 		return func(e *eventstore.Event) bool {
@@ -303,16 +335,19 @@ func (g *group) filter(categoryOf func(string) string) func(*eventstore.Event) b
 	return func(e *eventstore.Event) bool { return where.IsZero() || where.Match(e) }
 }
 
-// readCategoryRule returns how the projection $by_category finds the category in the name of a stream.
+// readCategoryRule returns a function that extracts the category from a stream name, following the configuration of
+// this server's $by_category projection.
 func (d *side) readCategoryRule(ctx context.Context) (func(stream string) string, error) {
 	e, _, err := d.final(ctx, scope.ProjectionPrefix+"$by_category")
 	if _, err := refused(err); err != nil {
 		return nil, err
 	}
+
 	var definition struct{ Query string }
 	if e != nil {
-		_ = json.Unmarshal(e.Event.Data, &definition) // then the default applies
+		_ = json.Unmarshal(e.Event.Data, &definition) // on failure, we use the default rule
 	}
+
 	index, separator := strings.Index, "-"
 	if words := strings.Fields(definition.Query); len(words) > 0 {
 		separator = words[len(words)-1]

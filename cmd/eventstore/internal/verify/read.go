@@ -10,54 +10,55 @@ import (
 	"github.com/goeventstore/eventstore"
 )
 
-// patience is how long one read may take. The client repeats it during this time, so a server can be restarted.
+// patience is the timeout of one read. The client retries until it expires, so a verification can survive a server
+// restart.
 const patience = time.Minute
 
-// readOptions make reads go to the leader, because a follower can miss the last events.
+// readOptions returns the options for our reads. They go to the leader, because a follower may lack the latest events.
 func readOptions(more ...eventstore.ReadOption) []eventstore.ReadOption {
 	return append(more, eventstore.RawLinks(), eventstore.RequireLeader(true))
 }
 
-// presence is what a server says about a whole stream.
+// presence says whether a stream exists, according to the server's reply to a read.
 type presence uint8
 
 const (
 	found       presence = iota
-	notFound             // it has never had an event, or it is soft-deleted
-	hardDeleted          // its name can never be used again
+	notFound             // the stream was never written, or is soft-deleted
+	hardDeleted          // the stream is deleted permanently, and its name cannot be reused
 )
 
-// cursor reads a stream or $all in one direction.
+// cursor iterates over a stream or $all in one direction, fetching pages as needed.
 type cursor struct {
 	side   *side
 	stream string
 	opts   []eventstore.ReadOption
-	from   eventstore.Checkpoint // of the next page
-	upTo   eventstore.Position   // for $all: the last position to read
-	single bool                  // the next page has one event
+	from   eventstore.Checkpoint // where the next page starts
+	upTo   eventstore.Position   // the last position to read; used only for $all
+	single bool                  // request only one event in the next page
 
 	pager interface {
 		Read(context.Context, eventstore.Checkpoint) (eventstore.Page, error)
 		Close()
 	}
-	events   []eventstore.ResolvedEvent // the rest of the page
+	events   []eventstore.ResolvedEvent // the events of the current page that have not been consumed
 	ended    bool
 	presence presence
-	last     int64 // the last number of the stream, or -1 if the server has not said it
+	last     int64 // the stream's last event number, or -1 if the server has not reported it
 }
 
-// Positions before and after all others.
+// These sentinel positions sort before and after every real position in a log.
 var (
 	beforeLog = eventstore.Position{Commit: -1, Prepare: -1}
 	afterLog  = eventstore.Position{Commit: math.MaxInt64, Prepare: math.MaxInt64}
 )
 
-// open returns a cursor, which the caller must close.
+// open returns a cursor that reads a stream on this server. The caller must close it.
 func (d *side) open(stream string, from eventstore.Checkpoint, opts ...eventstore.ReadOption) *cursor {
 	return &cursor{side: d, stream: stream, opts: readOptions(opts...), from: from, upTo: afterLog, last: -1}
 }
 
-// openLog returns a cursor for the events of $all after one position, up to another.
+// openLog returns a cursor for a range of $all. The range excludes the position after, and includes upTo.
 func (d *side) openLog(after, upTo eventstore.Position, filter eventstore.ReadOption) *cursor {
 	c := d.open(eventstore.AllStreams, eventstore.Start, filter)
 	c.upTo, c.ended = upTo, upTo.Compare(after) <= 0
@@ -73,7 +74,7 @@ func (c *cursor) close() {
 	}
 }
 
-// head returns the next event without taking it, or nil at the end.
+// head returns the next event without consuming it, or nil at the end.
 func (c *cursor) head(ctx context.Context) (*eventstore.ResolvedEvent, error) {
 	for len(c.events) == 0 {
 		if c.ended {
@@ -83,6 +84,7 @@ func (c *cursor) head(ctx context.Context) (*eventstore.ResolvedEvent, error) {
 			return nil, err
 		}
 	}
+
 	if e := &c.events[0]; !e.All || e.Position.Compare(c.upTo) <= 0 {
 		return e, nil
 	}
@@ -90,10 +92,10 @@ func (c *cursor) head(ctx context.Context) (*eventstore.ResolvedEvent, error) {
 	return nil, nil
 }
 
-// take moves past the event that head has returned.
+// take consumes the current event, so that the cursor moves to the next one.
 func (c *cursor) take() { c.events = c.events[1:] }
 
-// skipTo moves to an event number that is after the head.
+// skipTo skips ahead to the event with the given number. The cursor must not be past that event already.
 func (c *cursor) skipTo(number int64) {
 	for len(c.events) > 0 && c.events[0].Event.Number < number {
 		c.take()
@@ -106,6 +108,7 @@ func (c *cursor) skipTo(number int64) {
 func (c *cursor) fetch(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
+
 	var page eventstore.Page
 	var err error
 	if c.single {
@@ -116,6 +119,7 @@ func (c *cursor) fetch(ctx context.Context) error {
 		}
 		page, err = c.pager.Read(ctx, c.from)
 	}
+
 	switch {
 	case errors.Is(err, eventstore.ErrStreamNotFound):
 		c.presence, c.ended, c.last = notFound, true, max(c.last, page.Last)
@@ -132,7 +136,7 @@ func (c *cursor) fetch(ctx context.Context) error {
 	return nil
 }
 
-// each calls f for the events, and closes the cursor.
+// each calls f for each remaining event, and then closes the cursor.
 func (c *cursor) each(ctx context.Context, f func(*eventstore.ResolvedEvent) error) error {
 	defer c.close()
 	for {
@@ -147,8 +151,8 @@ func (c *cursor) each(ctx context.Context, f func(*eventstore.ResolvedEvent) err
 	}
 }
 
-// first returns the first event that a stream shows from a checkpoint on, or nil. It also returns the last number of the
-// stream, or -1 if the server does not say it.
+// first returns the first readable event of a stream, starting at a checkpoint, or nil if there is none. It also
+// returns the stream's last event number, or -1 if the server does not report it.
 func (d *side) first(ctx context.Context, stream string, from eventstore.Checkpoint, opts ...eventstore.ReadOption) (*eventstore.ResolvedEvent, int64, error) {
 	c := d.open(stream, from, opts...)
 	c.single = true
@@ -156,18 +160,19 @@ func (d *side) first(ctx context.Context, stream string, from eventstore.Checkpo
 	return e, c.last, err
 }
 
-// final is first for the last event of a stream.
+// final returns the last readable event of a stream, or nil if there is none. It also returns the stream's last event
+// number, or -1 if the server does not report it.
 func (d *side) final(ctx context.Context, stream string) (*eventstore.ResolvedEvent, int64, error) {
 	return d.first(ctx, stream, eventstore.End, eventstore.Backward())
 }
 
-// shows reports whether a stream shows the event with a number.
+// shows reports whether the event with the given number can be read from a stream on this server.
 func (d *side) shows(ctx context.Context, stream string, number int64) (bool, error) {
 	e, _, err := d.first(ctx, stream, eventstore.At(number))
 	return e != nil && e.Event.Number == number, err
 }
 
-// readError says which server has failed a read.
+// readError wraps the error of a failed read, and says whether it came from the source or the target.
 type readError struct {
 	side *side
 	err  error
@@ -176,7 +181,8 @@ type readError struct {
 func (e *readError) Error() string { return fmt.Sprintf("read %v: %v", e.side, e.err) }
 func (e *readError) Unwrap() error { return e.err }
 
-// refused returns a problem for a read that a server has refused, and any other error as it is.
+// refused converts a read that the server rejected into a problem for the report, so that the verification can
+// continue. It returns any other error unchanged.
 func refused(err error) (*problem, error) {
 	var read *readError
 	var server *eventstore.ServerError
@@ -190,5 +196,5 @@ func refused(err error) (*problem, error) {
 	return nil, err
 }
 
-// manyReads is how many small reads are in flight at the same time.
+// manyReads limits how many small reads we send concurrently.
 const manyReads = 256

@@ -16,14 +16,14 @@ type Report struct {
 	Groups  int   // groups in the source
 
 	Different  int      // streams, groups and settings that differ
-	Behind     int      // those for which the target is only missing the latest changes
-	Unreadable int      // those that the user is not allowed to read
-	Problems   []string // the first MaxProblems of these, with the differences first
+	Behind     int      // how many are only missing the latest changes on the target
+	Unreadable int      // how many the user is not allowed to read
+	Problems   []string // describes the first MaxProblems problems, with the differences first
 	Notes      []string // harmless differences, and anything that was not verified
 }
 
 var (
-	// ErrDiffers means that the target has something that the source does not, or is missing something that a copy wrote.
+	// ErrDiffers means that the target has something that the source lacks, or is missing something that a copy wrote.
 	ErrDiffers = errors.New("the target differs from the source")
 	// ErrBehind means that the target is only missing the source's latest changes.
 	ErrBehind = errors.New("the target is behind the source")
@@ -53,11 +53,11 @@ const (
 	isUnreadable
 )
 
-// problem is the reason why a stream, a group or a setting is not verified.
+// problem explains why a stream, group or setting failed verification.
 type problem struct {
 	kind kind
 	text string
-	firm bool // no later write can explain it
+	firm bool // report the problem even if the stream is written again, which cannot fix it
 }
 
 func differs(format string, args ...any) *problem {
@@ -68,11 +68,12 @@ func behind(format string, args ...any) *problem {
 	return &problem{kind: isBehind, text: fmt.Sprintf(format, args...)}
 }
 
-// add adds a problem to a report. p may be nil.
+// add counts a problem in the report, and lists it if it is among the first MaxProblems. It does nothing if p is nil.
 func (v *Verifier) add(r *Report, subject string, p *problem) {
 	if p == nil {
 		return
 	}
+
 	at := len(r.Problems)
 	switch {
 	case p.kind == isDifferent:
@@ -82,10 +83,11 @@ func (v *Verifier) add(r *Report, subject string, p *problem) {
 		r.Behind++
 	case v.alone:
 		r.Unreadable++
-	default: // a copy needs fewer permissions
+	default: // a copy needs fewer permissions than a verification, so a denied read must not fail it
 		v.notes.Add("not verified, because "+p.text, subject)
 		return
 	}
+
 	if at < MaxProblems {
 		r.Problems = slices.Insert(r.Problems, at, subject+": "+p.text)
 		r.Problems = r.Problems[:min(len(r.Problems), MaxProblems)]

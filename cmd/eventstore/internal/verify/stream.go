@@ -15,32 +15,33 @@ import (
 	"github.com/goeventstore/eventstore/internal/protocol/streammeta"
 )
 
-// stream is what is known about one selected stream.
+// stream holds the state of comparing one stream between the two servers.
 type stream struct {
 	name   string
 	in     [2]trace
-	unread int64 // about how many bytes of its events are not compared yet, on both servers together
-	// twice has the event numbers that a log has more than once. A cluster before 23.10 can keep the first events of an
-	// append in $all when its leader fails. They are not in the stream, so the next append gets the same numbers.
+	unread int64 // roughly how many bytes of events remain to be compared, summed over both servers
+	// twice holds the event numbers that appear more than once in a log. Before 23.10, a leader failure can leave the
+	// first events of an append in $all but not in the stream. The next append then reuses their numbers.
 	twice map[int64]bool
 
-	// At the last comparison, both servers have shown the same events from first to last. It is empty if first > last.
+	// first and last bound the event numbers that were readable and equal on both servers at the last comparison. The
+	// range is empty if first > last.
 	first, last int64
 	problem     *problem
 
-	inSource bool // the source has the stream, or has had it
-	changed  bool // it is in Verifier.changed
-	later    bool // it is in Verifier.later
+	inSource bool // the stream exists in the source, or once did
+	changed  bool // the stream is queued for comparison in Verifier.changed
+	later    bool // the stream was written after the current round, and is listed in Verifier.later
 }
 
 func newStream(name string, inSource bool) stream {
 	return stream{name: name, in: [2]trace{{last: -1}, {last: -1}}, last: -1, inSource: inSource}
 }
 
-// has reports whether both servers show an event number.
+// has reports whether the last comparison found this event readable and equal on both servers.
 func (s *stream) has(number int64) bool { return s.first <= number && number <= s.last }
 
-// A page has at most 4 MiB. So that few such pages are in memory, only fewReads long streams are compared at the same time.
+// These constants bound memory use. A page can take up to 4 MiB, so we compare only a few long streams at a time.
 const (
 	eventOverhead = 128
 	longStream    = 256 << 10
@@ -58,7 +59,8 @@ func beyondSample(count *int) bool {
 	return *count > SampleSize
 }
 
-// compareChanged compares the streams that have changed, and then finds those that have changed again meanwhile.
+// compareChanged compares all streams that have changed since their last comparison. Afterwards, it marks the streams
+// that were written again in the meantime.
 func (v *Verifier) compareChanged(ctx context.Context) error {
 	var short, long []*stream
 	var done atomic.Int64
@@ -76,6 +78,7 @@ func (v *Verifier) compareChanged(ctx context.Context) error {
 			short = append(short, s)
 		}
 	}
+
 	compare := func(ctx context.Context, s *stream) (err error) {
 		s.problem, err = v.compareStream(ctx, s)
 		if err != nil {
@@ -90,6 +93,7 @@ func (v *Verifier) compareChanged(ctx context.Context) error {
 	if err := parallel.Each(ctx, fewReads, long, compare); err != nil {
 		return err
 	}
+
 	v.failed = slices.DeleteFunc(v.failed, func(s *stream) bool { return s.changed })
 	for _, s := range v.changed {
 		s.changed, s.unread = false, 0
@@ -98,7 +102,8 @@ func (v *Verifier) compareChanged(ctx context.Context) error {
 		}
 	}
 	v.changed = nil
-	if v.alone { // a copy may be running
+
+	if v.alone { // a concurrent copy may have written to the target too
 		if err := v.findLater(ctx, v.to); err != nil {
 			return err
 		}
@@ -106,22 +111,24 @@ func (v *Verifier) compareChanged(ctx context.Context) error {
 	return v.findLater(ctx, v.from)
 }
 
-// view is what one server shows of a stream.
+// view reads a stream on one server, for comparison with the other server.
 type view struct {
 	*cursor
 
 	metadata *metadata
-	first    int64 // the first event that it shows, or -1
+	first    int64 // the number of the first event that we have read, or -1
 }
 
 func (w *view) softDeleted() bool { return w.presence == notFound && w.metadata.softDeleted() }
 
-// compareStream returns the first difference in a stream.
+// compareStream compares a stream's events and metadata on both servers. It returns one difference, or nil if there is
+// none.
 func (v *Verifier) compareStream(ctx context.Context, s *stream) (*problem, error) {
 	from := &view{v.from.open(s.name, eventstore.Start), s.in[source].metadata, -1}
 	to := &view{v.to.open(s.name, eventstore.Start), s.in[target].metadata, -1}
 	defer from.close()
 	defer to.close()
+
 	if v.to.blind {
 		var err error
 		to.metadata, err = v.to.readMetadata(ctx, s.name)
@@ -134,17 +141,21 @@ func (v *Verifier) compareStream(ctx context.Context, s *stream) (*problem, erro
 			to.metadata = from.metadata
 		}
 	}
-	// Only metadata can hide events that were equal.
+
+	// Without metadata, nothing can have hidden the events that we already compared, so skip them. With metadata, read
+	// one event first to see where the stream starts now.
 	if s.last >= 0 && from.metadata == nil && to.metadata == nil {
 		from.skipTo(s.last)
 		to.skipTo(s.last)
 	} else if s.last >= 0 {
 		from.single, to.single = true, true
 	}
+
 	inEvents, err := v.compareEvents(ctx, s, from, to)
 	if err != nil || !s.inSource || inEvents != nil && inEvents.firm {
 		return inEvents, err
 	}
+
 	for _, w := range []*view{to, from} {
 		if err := w.findLast(ctx, s); err != nil {
 			return nil, err
@@ -153,11 +164,11 @@ func (v *Verifier) compareStream(ctx context.Context, s *stream) (*problem, erro
 	return compareEnds(from, to, inEvents), nil
 }
 
-// compareEvents compares the events that both servers show. It goes on after an event that only one of them shows, so that
-// a stream that changes all the time is not left to the last round.
+// compareEvents compares the events of a stream that are readable on both servers. It continues past an event that is
+// readable on only one server. Otherwise, a stream that changes constantly would be left entirely to the last round.
 func (v *Verifier) compareEvents(ctx context.Context, s *stream, from, to *view) (p *problem, err error) {
 	known := *s
-	previous := int64(-2) // the last equal event
+	previous := int64(-2) // the number of the last equal event; negative if there is none
 	defer func() {
 		if previous < 0 {
 			s.first = math.MaxInt64
@@ -166,9 +177,11 @@ func (v *Verifier) compareEvents(ctx context.Context, s *stream, from, to *view)
 	if from.from.IsStart() {
 		s.first = math.MaxInt64
 	}
-	hidden := int64(-1) // the last event that only the source has shown
+
+	hidden := int64(-1) // the number of the last event that was readable only in the source
 	for {
-		// The target is first, because its events are younger. So what has expired there has expired in the source too.
+		// Read the target first. Its events were written later, so any event that has expired there has also expired by
+		// the time we read the source.
 		got, err := to.next(ctx)
 		if err != nil {
 			return nil, err
@@ -178,6 +191,7 @@ func (v *Verifier) compareEvents(ctx context.Context, s *stream, from, to *view)
 		if err != nil || !s.inSource {
 			return nil, err
 		}
+
 		switch {
 		case got == nil:
 			if want != nil && to.first < 0 {
@@ -186,7 +200,7 @@ func (v *Verifier) compareEvents(ctx context.Context, s *stream, from, to *view)
 			return v.checkHidden(ctx, s, hidden, p)
 		case want == nil || got.Number < want.Number:
 			p = cmp.Or(p, onlyInTarget(got, from, to))
-			next := known.last + 1 // an earlier round has seen the events before it
+			next := known.last + 1 // an earlier round has already compared the events before this number
 			if want != nil {
 				next = min(next, want.Number)
 			}
@@ -201,6 +215,7 @@ func (v *Verifier) compareEvents(ctx context.Context, s *stream, from, to *view)
 				p.firm = true
 				return p, nil
 			}
+
 			if previous != got.Number-1 && (previous >= 0 || got.Number < s.first) {
 				s.first = got.Number
 			}
@@ -211,18 +226,20 @@ func (v *Verifier) compareEvents(ctx context.Context, s *stream, from, to *view)
 				v.events.Add(1)
 			}
 			s.last = max(s.last, previous)
+
 			from.skipTo(previous + 1)
 			to.skipTo(previous + 1)
 		}
 	}
 }
 
-// next returns the head of the stream, or nil.
+// next returns the stream's next event without consuming it, or nil at the end.
 func (w *view) next(ctx context.Context) (*eventstore.Event, error) {
 	r, err := w.head(ctx)
 	if r == nil {
 		return nil, err
 	}
+
 	w.last = max(w.last, r.Event.Number)
 	if w.first < 0 {
 		w.first = r.Event.Number
@@ -230,7 +247,8 @@ func (w *view) next(ctx context.Context) (*eventstore.Event, error) {
 	return r.Event, nil
 }
 
-// differentField says how two events with the same number differ. It never quotes their data.
+// differentField describes how two events with the same number differ, or returns "" if they are equal. The description
+// never includes the events' data.
 func differentField(want, got *eventstore.Event) string {
 	switch {
 	case got.Type == scope.FillerType && want.Type != scope.FillerType:
@@ -249,7 +267,8 @@ func differentField(want, got *eventstore.Event) string {
 	return ""
 }
 
-// onlyInTarget returns the problem of an event that the source does not show, or nil if it has expired sooner there.
+// onlyInTarget returns the problem to report for an event that is readable only on the target. It returns nil if
+// $maxAge explains the difference, because events expire earlier in the source than in their copy.
 func onlyInTarget(e *eventstore.Event, from, to *view) *problem {
 	switch {
 	case e.Type == scope.FillerType:
@@ -260,11 +279,14 @@ func onlyInTarget(e *eventstore.Event, from, to *view) *problem {
 	return &problem{kind: kindOfChange(from, to), text: "event " + itoa(e.Number) + " is readable on the target but not in the source"}
 }
 
-// checkHidden returns the problem of an event that the source has shown, and the target has not. p has precedence.
+// checkHidden returns the problem to report for an event that was readable only in the source. A negative number means
+// that there is no such event. If the caller has already found a problem p, it returns p instead.
 func (v *Verifier) checkHidden(ctx context.Context, s *stream, number int64, p *problem) (*problem, error) {
 	if number < 0 || p != nil {
 		return p, nil
 	}
+
+	// The event may have expired since we read it from the source, in which case the servers agree.
 	if s.in[source].metadata.rules().MaxAge > 0 {
 		if still, err := v.from.shows(ctx, s.name, number); !still {
 			return nil, err
@@ -273,11 +295,12 @@ func (v *Verifier) checkHidden(ctx context.Context, s *stream, number int64, p *
 	return differs("event %d is readable in the source but not on the target", number), nil
 }
 
-// findLast finds the last number of a stream that was not read to its end, or that shows no event.
+// findLast determines the stream's last event number, if the comparison stopped early or found no readable event.
 func (w *view) findLast(ctx context.Context, s *stream) error {
 	if w.presence == hardDeleted || w.last >= 0 && w.ended && len(w.events) == 0 || w.presence == notFound && !w.metadata.softDeleted() {
 		return nil
 	}
+
 	e, last, err := w.side.final(ctx, s.name)
 	w.last = max(w.last, last)
 	if e != nil {
@@ -288,7 +311,8 @@ func (w *view) findLast(ctx context.Context, s *stream) error {
 	return err
 }
 
-// compareEnds returns the most telling difference in a stream. inEvents is the first one in its events, or nil.
+// compareEnds compares a stream's deletion state, length and metadata, and returns the most informative difference.
+// inEvents is the first difference that was found in the stream's events, or nil.
 func compareEnds(from, to *view, inEvents *problem) *problem {
 	switch {
 	case from.presence == hardDeleted && to.presence == hardDeleted:
@@ -303,18 +327,22 @@ func compareEnds(from, to *view, inEvents *problem) *problem {
 		return behind("it is missing from the target")
 	case to.last < from.last:
 		return behind("the target is missing events %d to %d", to.last+1, from.last)
-	case from.softDeleted() && !to.softDeleted() && from.last >= 0: // newer servers do not store the delete of an empty stream
+	// Ignore the soft delete of an empty stream, because newer servers do not store it.
+	case from.softDeleted() && !to.softDeleted() && from.last >= 0:
 		return &problem{kind: kindOfChange(from, to), text: "it is soft-deleted in the source, but not on the target"}
 	case to.softDeleted() && !from.softDeleted():
 		return &problem{kind: kindOfChange(from, to), text: "it is soft-deleted on the target, but not in the source"}
 	}
+
 	if key := differentKey(from.metadata, to.metadata); key != "" {
 		return &problem{kind: kindOfChange(from, to), text: "its metadata differs in " + key}
 	}
 	if inEvents != nil || from.softDeleted() {
 		return inEvents
 	}
-	// A copy raises $tb to hide fillers and expired events. Beyond the end of the stream, it would hide future events.
+
+	// The target's $tb may be higher, because a copy raises it to hide fillers and expired events. But a copy must not
+	// raise it beyond the end of the stream, where it would hide future events.
 	want, got := from.metadata.rules().TruncateBefore, to.metadata.rules().TruncateBefore
 	if got < want && !to.metadata.quotes(from.metadata) || got > max(want, from.last+1) {
 		return &problem{kind: kindOfChange(from, to), text: "its metadata differs in " + streammeta.KeyTruncateBefore}
@@ -322,11 +350,11 @@ func compareEnds(from, to *view, inEvents *problem) *problem {
 	return nil
 }
 
-// copyLag is how long after the source has replaced metadata a running copy may still write the old ones.
+// copyLag is how long a running copy may keep writing a stream's old metadata after the source has replaced it.
 const copyLag = 10 * time.Second
 
-// kindOfChange guesses from the times of the metadata whether the source has changed them after they were copied. Either
-// kind fails the verification.
+// kindOfChange guesses whether a difference only means that the target is behind. It uses timestamps to see whether the
+// source's metadata changed after it was copied. A wrong guess is harmless, because both kinds fail the verification.
 func kindOfChange(from, to *view) kind {
 	switch want, got := from.metadata, to.metadata; {
 	case want == nil:

@@ -43,7 +43,7 @@ type Progress struct {
 // Round describes a round of a copy.
 type Round struct {
 	UpTo     eventstore.Position // the target must have the source's log up to this position
-	Last     bool                // it must have the groups too
+	Last     bool                // this is the last round, so the target must have the groups too
 	Progress Progress
 }
 
@@ -54,16 +54,16 @@ type Verifier struct {
 
 	from, to *side
 	byName   map[string]*stream
-	streams  []*stream // in the order in which the logs have them
-	changed  []*stream // since they were last compared
-	failed   []*stream // those with a problem
-	later    []*stream // those that a server has changed after the part of its log that is read
-	newest   *stream   // the one that the source has changed last
+	streams  []*stream // all selected streams, in the order in which we found them in the logs
+	changed  []*stream // streams that have changed since we last compared them
+	failed   []*stream // streams whose last comparison found a problem
+	later    []*stream // streams that were written after the part of the log that this round covers
+	newest   *stream   // the most recently written stream in the source
 	order    order
-	events   atomic.Int64 // that are equal
+	events   atomic.Int64 // counts the events that are equal on both servers
 
-	alone      bool                               // no copy has said how far the target must be
-	remembered atomic.Pointer[map[groupKey]stamp] // see RememberGroups
+	alone      bool                               // we verify on our own (Run), not after a round of a copy (After)
+	remembered atomic.Pointer[map[groupKey]stamp] // the state of the source's groups before the last round
 	progress   Progress
 	notes      scope.Notes
 }
@@ -74,9 +74,10 @@ func New(to, from *eventstore.Client, o Options) *Verifier {
 }
 
 const (
-	// settleTime is how long a server gets for a write that follows another one by itself, and a copy to catch up.
+	// settleTime is how long we wait before looking again at a difference that may be temporary. It gives a running
+	// copy time to catch up, and a server time to make an automatic follow-up write.
 	settleTime = 300 * time.Millisecond
-	// maxCatchUps is how many more rounds Run makes while a server keeps changing.
+	// maxCatchUps limits how many extra rounds Run makes while a server keeps changing.
 	maxCatchUps = 5
 )
 
@@ -85,6 +86,7 @@ const (
 func (v *Verifier) Run(ctx context.Context, progress Progress) (Report, error) {
 	v.alone = true
 	v.setProgress(progress)
+
 	for catchUps := 0; ; catchUps++ {
 		if err := v.readLogs(ctx, nil); err != nil {
 			return Report{}, err
@@ -92,16 +94,19 @@ func (v *Verifier) Run(ctx context.Context, progress Progress) (Report, error) {
 		if len(v.changed) == 0 && catchUps > 0 {
 			break
 		}
+
 		if err := v.compareChanged(ctx); err != nil {
 			return Report{}, err
 		}
 		if len(v.failed)+len(v.later) == 0 || catchUps == maxCatchUps {
 			break
 		}
+
 		if err := pause.For(ctx, settleTime); err != nil {
 			return Report{}, err
 		}
 	}
+
 	r, err := v.conclude(ctx, true)
 	if err == nil {
 		err = v.checkSelection(&r)
@@ -116,13 +121,16 @@ func (v *Verifier) After(ctx context.Context, round Round) (Report, error) {
 	if err := v.readLogs(ctx, &round.UpTo); err != nil {
 		return Report{}, err
 	}
+
 	if len(v.changed) > 0 || round.Last {
 		if err := v.compareChanged(ctx); err != nil {
 			return Report{}, err
 		}
 	}
+
 	if slices.ContainsFunc(v.failed, func(s *stream) bool { return !s.later }) {
-		// A write to a soft-deleted stream makes the source write new metadata a moment later.
+		// After a write to a soft-deleted stream, the source updates the stream's metadata a moment later. Wait for
+		// that update, so that we do not report it as a difference.
 		if err := pause.For(ctx, settleTime); err != nil {
 			return Report{}, err
 		}
@@ -130,21 +138,25 @@ func (v *Verifier) After(ctx context.Context, round Round) (Report, error) {
 			return Report{}, err
 		}
 	}
+
 	return v.conclude(ctx, round.Last)
 }
 
-// conclude compares what is not about a single stream, and returns the report of a round.
+// conclude finishes a round and returns its report. It compares the order of the logs and, in the last round, also the
+// permissions, the metadata of projection streams, and the groups.
 func (v *Verifier) conclude(ctx context.Context, last bool) (Report, error) {
 	var r Report
 	if err := v.compareOrder(ctx); err != nil {
 		return r, err
 	}
+
 	for _, s := range v.failed {
 		if s.problem.firm || !s.later {
 			v.add(&r, "stream "+quote(s.name), s.problem)
 		}
 	}
 	v.add(&r, eventstore.AllStreams, v.order.problem)
+
 	if last {
 		for _, compare := range []func(context.Context, *Report) error{v.compareDefaults, v.compareProjected, v.compareGroups, v.checkEnds} {
 			if err := compare(ctx, &r); err != nil {
@@ -153,12 +165,14 @@ func (v *Verifier) conclude(ctx context.Context, last bool) (Report, error) {
 		}
 		v.count(&r)
 	}
+
 	v.progress.Done.Store(endOfRound) // the last compared event is seldom the last one of the log
 	r.Events, r.Notes = v.events.Load(), v.notes.List()
 	return r, r.err()
 }
 
-// checkEnds reports what has happened to the servers during the last round.
+// checkEnds reports changes that happened while the last round was running: a server that lost events, or streams that
+// were written again.
 func (v *Verifier) checkEnds(ctx context.Context, r *Report) error {
 	for _, d := range []*side{v.from, v.to} {
 		if lost, err := d.findEnd(ctx); err != nil {
@@ -167,6 +181,7 @@ func (v *Verifier) checkEnds(ctx context.Context, r *Report) error {
 			v.add(r, d.String(), differs("it lost events during the verification"))
 		}
 	}
+
 	for _, s := range v.later {
 		switch {
 		case v.alone:
@@ -190,24 +205,27 @@ func (v *Verifier) count(r *Report) {
 	}
 }
 
-// checkSelection returns an error if a selected name is not in the source, where a comparison would find no difference.
+// checkSelection returns an error if a selected stream or category is not in the source, or if nothing was compared.
+// Otherwise, a mistyped name would pass the verification.
 func (v *Verifier) checkSelection(r *Report) error {
 	for _, name := range v.Select.Streams {
 		if s := v.byName[name]; v.Select.Has(name) && (s == nil || !s.inSource) {
 			return fmt.Errorf("%w: stream %q does not exist in the source", ErrNothing, name)
 		}
 	}
+
 	prefix := v.Select.Category + "-"
 	if v.Select.Category != "" && !slices.ContainsFunc(v.streams, func(s *stream) bool { return s.inSource && strings.HasPrefix(s.name, prefix) }) {
 		return fmt.Errorf("%w: the source has no stream whose name starts with %q", ErrNothing, prefix)
 	}
+
 	if r.Streams+r.Groups == 0 {
 		return fmt.Errorf("%w: the source has no streams, or all of them are excluded", ErrNothing)
 	}
 	return nil
 }
 
-// The shares of the steps of a round in its progress.
+// These constants divide the progress bar among the steps of a round. Each is the value at which a step starts.
 const (
 	startOfSource  = 0
 	startOfTarget  = 2_000
@@ -224,7 +242,7 @@ func (v *Verifier) setProgress(p Progress) {
 	v.progress.Total.Store(endOfRound)
 }
 
-// show sets the progress within the step that has the share from start to end.
+// show updates the progress bar. It maps done out of total onto the current step's range, from start to end.
 func (v *Verifier) show(start, end, done, total int64) {
 	v.progress.Done.Store(start + (end-start)*min(done, total)/max(total, 1))
 }
