@@ -20,10 +20,10 @@ import (
 const DefaultStalledAfter = time.Minute
 
 const (
-	checkLimit  = 15 * time.Second // a check stops after this long and reports what it has found
-	scanLimit   = time.Second      // the time allowed for counting one consumer's waiting events
-	scansLimit  = 6 * time.Second  // once a check has run this long, each count reads only one page
-	maxRequests = 32               // limits the concurrent requests of a check
+	checkTimeout = 15 * time.Second // a check stops after this long and reports what it has found
+	scanTimeout  = time.Second      // the time allowed for counting one consumer's waiting events
+	scanBudget   = 6 * time.Second  // once a check has run this long, each count reads only one page
+	maxRequests  = 32               // limits the concurrent requests of a check
 )
 
 // Server describes how to reach the server to check.
@@ -51,7 +51,7 @@ type Checker struct {
 	Listeners []string
 
 	once sync.Once
-	turn chan struct{} // a lock that a running check holds; it guards the fields below
+	lock chan struct{} // a lock that a running check holds; it guards the fields below
 
 	history  history
 	search   search
@@ -63,9 +63,9 @@ type check struct {
 	*Checker
 	Server
 
-	named []string // the streams of the listeners to check; if it is empty, we search the log for listeners
-	began time.Time
-	slots chan struct{} // a semaphore that limits concurrent requests
+	requested []string // the streams of the listeners to check; if it is empty, we search the log for listeners
+	startedAt time.Time
+	slots     chan struct{} // a semaphore that limits concurrent requests
 
 	mu       sync.Mutex
 	report   Report
@@ -77,24 +77,24 @@ type check struct {
 // most 15 s, not counting the wait for a concurrent check. It returns an error only if ctx is done or the credentials
 // are rejected; other failures are part of the report.
 func (c *Checker) Check(ctx context.Context, s Server) (Report, error) {
-	return c.inTurn(ctx, s, func(ctx context.Context, k *check) { k.run(ctx) })
+	return c.runExclusive(ctx, s, func(ctx context.Context, k *check) { k.run(ctx) })
 }
 
-// inTurn runs one check with a timeout and returns its report. It first waits for any other check to finish, because
-// all checks of a Checker update the same state.
-func (c *Checker) inTurn(ctx context.Context, s Server, run func(context.Context, *check)) (Report, error) {
-	c.once.Do(func() { c.turn = make(chan struct{}, 1) })
+// runExclusive runs one check with a timeout and returns its report. It first waits for any other check to finish,
+// because all checks of a Checker update the same state.
+func (c *Checker) runExclusive(ctx context.Context, s Server, run func(context.Context, *check)) (Report, error) {
+	c.once.Do(func() { c.lock = make(chan struct{}, 1) })
 	select {
-	case c.turn <- struct{}{}:
-		defer func() { <-c.turn }()
+	case c.lock <- struct{}{}:
+		defer func() { <-c.lock }()
 	case <-ctx.Done():
 		return Report{}, ctx.Err()
 	}
 
-	k := &check{Checker: c, Server: s, named: c.Listeners, began: time.Now(), slots: make(chan struct{}, maxRequests), unknown: map[string][]string{}}
-	c.history.forgetOld()
+	k := &check{Checker: c, Server: s, requested: c.Listeners, startedAt: time.Now(), slots: make(chan struct{}, maxRequests), unknown: map[string][]string{}}
+	c.history.evictExpired()
 
-	limited, cancel := context.WithTimeout(ctx, checkLimit)
+	limited, cancel := context.WithTimeout(ctx, checkTimeout)
 	defer cancel()
 	run(limited, k)
 	if ctx.Err() != nil {
@@ -105,7 +105,7 @@ func (c *Checker) inTurn(ctx context.Context, s Server, run func(context.Context
 	}
 
 	for text, names := range k.unknown {
-		k.note(text, listOf(names))
+		k.addNote(text, listOf(names))
 	}
 	k.report.Time = time.Now()
 	k.report.sort()
@@ -121,7 +121,7 @@ func (k *check) run(ctx context.Context) {
 			k.checkSources()
 		}
 		if ctx.Err() != nil {
-			k.note("The check reached its time limit of %v.", checkLimit)
+			k.addNote("The check reached its time limit of %v.", checkTimeout)
 			k.report.Incomplete = true
 		}
 	}()
@@ -147,11 +147,11 @@ func (k *check) checkWithoutLeader(ctx context.Context, cause error) bool {
 
 	switch {
 	case node == nil:
-		k.fail("Nodes, groups and projections", cause)
+		k.markUnchecked("Nodes, groups and projections", cause)
 	case k.checkNodes(ctx, node):
-		k.fail("Groups and projections", cause)
+		k.markUnchecked("Groups and projections", cause)
 	default:
-		k.fail("Groups, projections and listeners", errors.New("the cluster has no leader"))
+		k.markUnchecked("Groups, projections and listeners", errors.New("the cluster has no leader"))
 		return false
 	}
 	return true
@@ -165,15 +165,16 @@ func (k *check) add(item Item) {
 	k.report.Items = append(k.report.Items, item)
 }
 
-func (k *check) note(format string, args ...any) {
+func (k *check) addNote(format string, args ...any) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	k.report.Notes = append(k.report.Notes, fmt.Sprintf(format, args...))
 }
 
-// fail marks the report as incomplete, and adds a note that parts of the server, such as "Groups", were not checked.
-func (k *check) fail(parts string, err error) {
-	k.note("%s were not checked: %v.", parts, err)
+// markUnchecked marks the report as incomplete, and adds a note that parts of the server, such as "Groups", were not
+// checked.
+func (k *check) markUnchecked(parts string, err error) {
+	k.addNote("%s were not checked: %v.", parts, err)
 
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -183,9 +184,9 @@ func (k *check) fail(parts string, err error) {
 	}
 }
 
-// noteUnknown adds a note to the report that a value of an item, such as "The lag", could not be determined. Items that
+// addUnknown adds a note to the report that a value of an item, such as "The lag", could not be determined. Items that
 // lack the same value for the same reason are listed in one note.
-func (k *check) noteUnknown(what string, item *Item, err error) {
+func (k *check) addUnknown(what string, item *Item, err error) {
 	// Strip the stream name from the error. Otherwise, each item would get a note of its own.
 	for op := (*eventstore.OpError)(nil); errors.As(err, &op); {
 		err = op.Err
@@ -210,8 +211,8 @@ func listOf(names []string) string {
 
 var errNoClient = errors.New("there is no connection to the server")
 
-// limited calls f once a request slot is free, so that a check does not flood the server.
-func (k *check) limited(f func()) {
+// withSlot calls f once a request slot is free, so that a check does not flood the server.
+func (k *check) withSlot(f func()) {
 	k.slots <- struct{}{}
 	defer func() { <-k.slots }()
 	f()
@@ -236,7 +237,7 @@ func (k *check) count(ctx context.Context, q backlog.Query) (backlog.Backlog, er
 	if k.Client == nil {
 		return backlog.Backlog{}, errNoClient
 	}
-	q.Until, q.Options = time.Now().Add(min(scanLimit, scansLimit-time.Since(k.began))), []eventstore.ReadOption{eventstore.Options(k.CallOptions...)}
+	q.Until, q.Options = time.Now().Add(min(scanTimeout, scanBudget-time.Since(k.startedAt))), []eventstore.ReadOption{eventstore.Options(k.CallOptions...)}
 	return backlog.Count(ctx, k.Client, q)
 }
 

@@ -14,9 +14,9 @@ import (
 )
 
 const (
-	failuresLimit = 2 * time.Second // the time allowed for reading one listener's failure records
-	maxFailures   = 1000            // we read at most this many failure records per listener
-	shownFailures = 10              // an Item lists at most this many failures, and as many causes
+	failuresTimeout = 2 * time.Second // the time allowed for reading one listener's failure records
+	maxFailures     = 1000            // we read at most this many failure records per listener
+	shownFailures   = 10              // an Item lists at most this many failures, and as many causes
 )
 
 // stuck is the Failure.Kind of an event that blocks a listener, because the handler fails or hangs on it.
@@ -54,7 +54,7 @@ func (k *check) checkFailures(ctx context.Context, r *ListenerReport, d *checkpo
 		return found
 	}
 
-	ctx, cancel := context.WithTimeout(ctx, failuresLimit)
+	ctx, cancel := context.WithTimeout(ctx, failuresTimeout)
 	defer cancel()
 
 	var read, events int64
@@ -64,18 +64,18 @@ func (k *check) checkFailures(ctx context.Context, r *ListenerReport, d *checkpo
 		case read > maxFailures:
 			err = fmt.Errorf("only the first %d records were read", maxFailures)
 		case err != nil && ctx.Err() != nil:
-			err = fmt.Errorf("not all records could be read within %v", failuresLimit)
+			err = fmt.Errorf("not all records could be read within %v", failuresTimeout)
 		}
 		if err != nil {
 			r.FailuresErr = err
-			k.noteUnknown("The number of failed events", &r.Item, err)
+			k.addUnknown("The number of failed events", &r.Item, err)
 			break
 		}
 
 		if f.Listener != d.Name {
 			continue
 		}
-		found = judgeFailure(&f, d)
+		found = classifyFailure(&f, d)
 		events += int64(max(f.Held, 1))
 		r.Held += int64(f.Held)
 		if found.verdict == Skipped {
@@ -136,7 +136,7 @@ func failedEvent(f *listener.Failure, d *checkpoints.Listener) *FailedEvent {
 	return e
 }
 
-func judgeFailure(f *listener.Failure, d *checkpoints.Listener) finding {
+func classifyFailure(f *listener.Failure, d *checkpoints.Listener) finding {
 	const replay = "It has given up on events; fix the cause, then rebuild its read model or call ReplayFailed."
 	switch {
 	case f.Held > 0:

@@ -23,7 +23,7 @@ func (k *check) checkGroups(ctx context.Context, a *admin.Admin) {
 
 	groups, err := a.Groups(ctx)
 	if err != nil {
-		k.fail("Groups", err)
+		k.markUnchecked("Groups", err)
 		return
 	}
 	each(groups, func(g *admin.Group) { k.add(k.checkGroup(ctx, a, g)) })
@@ -31,16 +31,16 @@ func (k *check) checkGroups(ctx context.Context, a *admin.Admin) {
 
 func (k *check) checkGroup(ctx context.Context, a *admin.Admin, g *admin.Group) Item {
 	s := groupSample(g)
-	if hasConsumers(g) && s.mayWait() {
-		k.limited(func() { s.progressed = k.checkpointTime(ctx, g) })
+	if hasConsumers(g) && s.mayHaveBacklog() {
+		k.withSlot(func() { s.progressed = k.checkpointTime(ctx, g) })
 	}
 
 	p := keepsUp
 	if hasConsumers(g) {
 		p = k.watch(ctx, &s, func() bool {
-			now, err := groupAgain(ctx, a, g)
+			now, err := reloadGroup(ctx, a, g)
 			if err != nil {
-				k.noteUnknown("The progress", &s.Item, err)
+				k.addUnknown("The progress", &s.Item, err)
 				return false
 			}
 			g, s = &now, groupSample(&now)
@@ -50,13 +50,13 @@ func (k *check) checkGroup(ctx context.Context, a *admin.Admin, g *admin.Group) 
 
 	item := s.Item
 	if item.Parked == nil {
-		k.noteUnknown("The number of parked messages", &item, errUnreadable)
+		k.addUnknown("The number of parked messages", &item, errUnreadable)
 	}
 	if *item.Lag > 0 && item.OldestWaiting.IsZero() {
-		k.noteUnknown("The age of the waiting events", &item, errUnreadable)
+		k.addUnknown("The age of the waiting events", &item, errUnreadable)
 	}
 
-	judgeGroup(&item, g, p)
+	classifyGroup(&item, g, p)
 	return item
 }
 
@@ -64,10 +64,10 @@ func (k *check) checkGroup(ctx context.Context, a *admin.Admin, g *admin.Group) 
 // flight count too.
 func hasConsumers(g *admin.Group) bool { return g.Connections > 0 || g.InFlight > 0 }
 
-func judgeGroup(item *Item, g *admin.Group, p pace) {
+func classifyGroup(item *Item, g *admin.Group, p pace) {
 	item.setPace(p, "Consumers are connected but are not completing any messages; look for a handler that hangs or keeps failing.")
 	switch parked := item.Parked != nil && *item.Parked > 0; {
-	case !hasConsumers(g) && item.mayWait():
+	case !hasConsumers(g) && item.mayHaveBacklog():
 		item.set(NoConsumers, true, "No worker is connected; start one, check that it can log in, or restart any whose handler hangs. "+
 			"If you delete the group instead, a new one can deliver each event again.")
 	case item.Problem:
@@ -135,7 +135,7 @@ func (k *check) checkpointTime(ctx context.Context, g *admin.Group) time.Time {
 	return e.Original().Created
 }
 
-func groupAgain(ctx context.Context, a *admin.Admin, g *admin.Group) (admin.Group, error) {
+func reloadGroup(ctx context.Context, a *admin.Admin, g *admin.Group) (admin.Group, error) {
 	now, err := a.Group(ctx, g.Stream, g.Name)
 	// Real servers cannot look up some groups by name, although they list them, so fall back to the list.
 	if errors.Is(err, admin.ErrNotFound) {

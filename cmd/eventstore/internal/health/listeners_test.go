@@ -75,7 +75,7 @@ func TestEventsThatPickLeftOutAreNotWaiting(t *testing.T) {
 	})
 }
 
-func TestListenersInTrouble(t *testing.T) {
+func TestUnhealthyListeners(t *testing.T) {
 	overBoth(t, func(t *testing.T, s *incidents.Scene) {
 		store := listener.StreamStore(s.Client, "checkpoint-")
 		s.Append("order-1", 4)

@@ -15,25 +15,25 @@ import (
 	"github.com/goeventstore/eventstore/internal/protocol/gossipdoc"
 )
 
-// gossipLimit is how long we wait for gossip from a leader older than version 21.2. It is short because a standalone
+// gossipTimeout is how long we wait for gossip from a leader older than version 21.2. It is short because a standalone
 // server of that age never answers.
-const gossipLimit = time.Second
+const gossipTimeout = time.Second
 
 // checkNodes adds the cluster's nodes to the report. It gets the list from the node behind a, or from another node if
 // there is no answer. It returns false only if the list shows that the cluster has no leader.
 func (k *check) checkNodes(ctx context.Context, a *admin.Admin) bool {
 	_, addr, _ := strings.Cut(a.URL(), "://")
 	members, err := k.members(ctx, a)
-	isSilent := err != nil && !errors.As(err, new(*admin.StatusError))
-	if isSilent {
+	isUnresponsive := err != nil && !errors.As(err, new(*admin.StatusError))
+	if isUnresponsive {
 		members = k.membersOfAnother(ctx, a)
 	}
 
 	switch {
-	case isSilent && len(members) > 0:
+	case isUnresponsive && len(members) > 0:
 		k.add(Item{Kind: Node, Name: addr, Verdict: Down, Problem: true, Detail: fmt.Sprintf("It does not answer (%v); restart it, or check its network.", err)})
 	case err != nil:
-		k.fail("Nodes", err)
+		k.markUnchecked("Nodes", err)
 		return true
 	case len(members) == 0:
 		k.add(Item{Kind: Node, Name: addr, Verdict: OK, Detail: "It does not respond to gossip requests, which is normal for a standalone server before 21.2."})
@@ -44,7 +44,7 @@ func (k *check) checkNodes(ctx context.Context, a *admin.Admin) bool {
 	for i := range members {
 		hasLeader = hasLeader || members[i].Alive && gossipdoc.IsLeader(members[i].State)
 		item := nodeItem(&members[i])
-		if !isSilent || item.Name != addr {
+		if !isUnresponsive || item.Name != addr {
 			k.add(item)
 		}
 	}
@@ -60,13 +60,13 @@ func (k *check) checkNodes(ctx context.Context, a *admin.Admin) bool {
 
 // membersOfAnother asks a second node for the cluster members, after the first did not answer. It returns nil if no
 // other node is available.
-func (k *check) membersOfAnother(ctx context.Context, silent *admin.Admin) []admin.Member {
+func (k *check) membersOfAnother(ctx context.Context, unresponsive *admin.Admin) []admin.Member {
 	if k.AnyNode == nil {
 		return nil
 	}
 
 	other, err := k.AnyNode(ctx)
-	if err != nil || other.URL() == silent.URL() {
+	if err != nil || other.URL() == unresponsive.URL() {
 		return nil
 	}
 	members, _ := k.members(ctx, other) // the caller reports the first failure
@@ -89,10 +89,10 @@ func (k *check) members(ctx context.Context, a *admin.Admin) ([]admin.Member, er
 	}
 
 	// This may be an old standalone server. Remember a timeout, so that not every check has to wait for it.
-	if time.Since(k.noGossip) < memoryTime {
+	if time.Since(k.noGossip) < sampleTTL {
 		return nil, nil
 	}
-	short, cancel := context.WithTimeout(ctx, gossipLimit)
+	short, cancel := context.WithTimeout(ctx, gossipTimeout)
 	defer cancel()
 	gossip, err := a.Gossip(short)
 	var status *admin.StatusError

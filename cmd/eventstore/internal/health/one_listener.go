@@ -37,8 +37,8 @@ type ListenerReport struct {
 func (c *Checker) CheckListener(ctx context.Context, s Server, stream string) (ListenerReport, error) {
 	var r ListenerReport
 	var readErr error
-	report, err := c.inTurn(ctx, s, func(ctx context.Context, k *check) {
-		k.named = []string{stream}
+	report, err := c.runExclusive(ctx, s, func(ctx context.Context, k *check) {
+		k.requested = []string{stream}
 		r, readErr = k.checkOnly(ctx, stream)
 	})
 	if err != nil {
@@ -51,7 +51,7 @@ func (c *Checker) CheckListener(ctx context.Context, s Server, stream string) (L
 }
 
 func (k *check) checkOnly(ctx context.Context, stream string) (ListenerReport, error) {
-	l := stored{stream: stream}
+	l := storedListener{stream: stream}
 	if stream != "" && stream != eventstore.AllStreams {
 		err := k.read(ctx, &l)
 		if err != nil {
@@ -77,7 +77,7 @@ func (k *check) checkSource(ctx context.Context, item *Item) {
 
 	leader, err := k.Admin(ctx)
 	if err != nil {
-		k.fail("Projections", err)
+		k.markUnchecked("Projections", err)
 		return
 	}
 
@@ -89,7 +89,7 @@ func (k *check) checkSource(ctx context.Context, item *Item) {
 }
 
 // describe copies the details of a listener's stored record into the report.
-func (r *ListenerReport) describe(l *stored) {
+func (r *ListenerReport) describe(l *storedListener) {
 	r.IsReport = l.isReport()
 	r.Written = l.written
 	r.Owner = l.Owner
@@ -107,7 +107,7 @@ func (r *ListenerReport) describe(l *stored) {
 
 // state returns the listener's state for display. It derives "stopped", "stuck" and "working", which listeners do not
 // record themselves.
-func (l *stored) state(verdict string) string {
+func (l *storedListener) state(verdict string) string {
 	d := l.Listener
 	switch {
 	case d != nil && d.IsInactive():

@@ -13,9 +13,9 @@ const (
 	// watchTime is how long we watch a consumer for progress before we call it stalled. It must cover one checkpoint
 	// interval, which by default is 2 s for a group and 1 s for a listener.
 	watchTime = 2500 * time.Millisecond
-	// memoryTime is how long a check's observations stay valid for later checks. Comparing with an older sample would
+	// sampleTTL is how long a check's observations stay valid for later checks. Comparing with an older sample would
 	// show that a consumer made progress, but not whether it did so recently.
-	memoryTime = 30 * time.Second
+	sampleTTL = 30 * time.Second
 )
 
 // sample is a snapshot of the lag and progress of a consumer that should be running.
@@ -43,16 +43,16 @@ const (
 
 // history remembers the latest sample of each consumer, so that the next sample can reveal progress.
 type history struct {
-	mu     sync.Mutex
-	tracks map[trackKey]track
+	mu        sync.Mutex
+	consumers map[consumerKey]progressState
 }
 
-type trackKey struct {
+type consumerKey struct {
 	kind                           Kind
 	stream, name, checkpointStream string
 }
 
-type track struct {
+type progressState struct {
 	counters    map[string]int64
 	deliveries  int64
 	baseline    int64     // the delivery count when a progress counter last grew
@@ -61,26 +61,26 @@ type track struct {
 	delivered   time.Time // when we last saw deliveries that may be progress rather than retries
 }
 
-func (h *history) forgetOld() {
-	for key, t := range h.tracks {
-		if time.Since(t.last) > memoryTime {
-			delete(h.tracks, key)
+func (h *history) evictExpired() {
+	for key, t := range h.consumers {
+		if time.Since(t.last) > sampleTTL {
+			delete(h.consumers, key)
 		}
 	}
 }
 
 // add compares a sample with the consumer's previous sample to detect progress, and returns the updated history.
-func (h *history) add(s *sample) track {
+func (h *history) add(s *sample) progressState {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 
-	key, now := trackKey{s.Kind, s.Stream, s.Name, s.CheckpointStream}, time.Now()
-	t, isKnown := h.tracks[key]
+	key, now := consumerKey{s.Kind, s.Stream, s.Name, s.CheckpointStream}, time.Now()
+	t, isKnown := h.consumers[key]
 	if !isKnown {
 		t.first, t.deliveries, t.baseline = now, s.deliveries, s.deliveries
 	}
 
-	hasGrown := !s.mayWait()
+	hasGrown := !s.mayHaveBacklog()
 	for name, n := range s.counters {
 		before, ok := t.counters[name]
 		hasGrown = hasGrown || ok && n > before
@@ -98,16 +98,16 @@ func (h *history) add(s *sample) track {
 	}
 
 	t.counters, t.deliveries, t.last = s.counters, s.deliveries, now
-	if h.tracks == nil {
-		h.tracks = map[trackKey]track{}
+	if h.consumers == nil {
+		h.consumers = map[consumerKey]progressState{}
 	}
-	h.tracks[key] = t
+	h.consumers[key] = t
 	return t
 }
 
 // watch determines whether a consumer is keeping up, catching up or stalled. If s and the earlier checks are not enough
-// to decide, it waits and takes a new sample, at most twice. again must update s and report whether it succeeded.
-func (k *check) watch(ctx context.Context, s *sample, again func() bool) pace {
+// to decide, it waits and takes a new sample, at most twice. refresh must update s and report whether it succeeded.
+func (k *check) watch(ctx context.Context, s *sample, refresh func() bool) pace {
 	limit := k.stalledAfter()
 	for wait := time.Second; ; wait = watchTime {
 		t := k.history.add(s)
@@ -115,7 +115,7 @@ func (k *check) watch(ctx context.Context, s *sample, again func() bool) pace {
 		left := min(watchTime, limit) - time.Since(t.first)
 		hasProgress := time.Since(t.progressed) < limit || left <= 0 && time.Since(t.delivered) < limit
 		switch {
-		case !s.mayWait(), hasAge && time.Since(s.OldestWaiting) < limit, hasProgress && !hasAge:
+		case !s.mayHaveBacklog(), hasAge && time.Since(s.OldestWaiting) < limit, hasProgress && !hasAge:
 			return keepsUp
 		case hasProgress:
 			return catchesUp
@@ -126,7 +126,7 @@ func (k *check) watch(ctx context.Context, s *sample, again func() bool) pace {
 		}
 
 		var ok bool
-		if k.limited(func() { ok = again() }); !ok {
+		if k.withSlot(func() { ok = refresh() }); !ok {
 			return isUnclear
 		}
 	}

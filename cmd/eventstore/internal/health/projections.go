@@ -26,7 +26,7 @@ const noPosition = "Projections of engine 2 report no position, so check yoursel
 func (k *check) listProjections(ctx context.Context, a *admin.Admin) (_ []admin.Projection, ok bool) {
 	list, err := a.Projections(ctx)
 	if err != nil && !errors.Is(err, admin.ErrNotFound) { // "not found" means that projections are disabled
-		k.fail("Projections", err)
+		k.markUnchecked("Projections", err)
 		return nil, false
 	}
 	return slices.DeleteFunc(list, func(p admin.Projection) bool { return p.Mode == "Transient" }), true
@@ -79,13 +79,13 @@ func (k *check) checkProjection(ctx context.Context, a *admin.Admin, p *admin.Pr
 	}
 
 	var s sample
-	k.limited(func() { s = k.projectionSample(ctx, p) })
+	k.withSlot(func() { s = k.projectionSample(ctx, p) })
 	switch {
 	case isFaulted:
 		const most = 300
 		reason, _, _ := strings.Cut(strings.TrimSpace(p.StateReason), "\n")
 		s.set(Faulted, true, "It failed with %.*q; fix the cause, then run \"eventstore projections enable\".", most, strings.TrimSpace(reason))
-	case isStopped && s.mayWait():
+	case isStopped && s.mayHaveBacklog():
 		s.set(Stopped, true, "Its results are becoming stale; start it with \"eventstore projections enable\".")
 	case isStopped:
 		s.set(Stopped, false, "It is not running, but no events are waiting yet.")
@@ -93,7 +93,7 @@ func (k *check) checkProjection(ctx context.Context, a *admin.Admin, p *admin.Pr
 		pace := k.watch(ctx, &s, func() bool {
 			now, err := a.Projection(ctx, p.Name)
 			if err != nil {
-				k.noteUnknown("The progress", &s.Item, err)
+				k.addUnknown("The progress", &s.Item, err)
 				return false
 			}
 			s = k.projectionSample(ctx, &now)
@@ -133,7 +133,7 @@ func (k *check) projectionSample(ctx context.Context, p *admin.Projection) sampl
 	}
 	if err != nil {
 		s.Item = Item{Kind: Projection, Name: p.Name, Stream: s.Stream}
-		k.noteUnknown("The lag", &s.Item, err)
+		k.addUnknown("The lag", &s.Item, err)
 	}
 
 	if isDone && s.OldestWaiting.IsZero() {

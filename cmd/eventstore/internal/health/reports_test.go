@@ -173,7 +173,7 @@ func TestAKilledReporterOnABusyLog(t *testing.T) {
 	})
 }
 
-func TestReportersInTrouble(t *testing.T) {
+func TestUnhealthyReporters(t *testing.T) {
 	overBoth(t, func(t *testing.T, s *incidents.Scene) {
 		s.Append("order-1", 4)
 		s.Listen(reporting("exited", "order-1"), nil)()

@@ -16,9 +16,9 @@ import (
 )
 
 const (
-	searchLimit  = 2 * time.Second // how long one check may spend searching for listeners
-	maxListeners = 1000
-	maxSpans     = 16
+	searchTimeout = 2 * time.Second // how long one check may spend searching for listeners
+	maxListeners  = 1000
+	maxSpans      = 16
 )
 
 // search finds the streams in which listeners store checkpoints. The server cannot list them, so we read the log
@@ -46,7 +46,7 @@ type span struct {
 // streams has only what was found so far.
 func (k *check) findListeners(ctx context.Context, projections []admin.Projection) (streams []string, ok bool) {
 	s := &k.search
-	until := time.Now().Add(searchLimit)
+	until := time.Now().Add(searchTimeout)
 	err := k.planSearch(ctx, projections)
 	if err == nil {
 		s.spans, err = k.readSpans(ctx, s.spans, until)
@@ -55,14 +55,14 @@ func (k *check) findListeners(ctx context.Context, projections []admin.Projectio
 	const advice = "name their checkpoint streams with \"eventstore status --listener\""
 	switch {
 	case errors.Is(err, eventstore.ErrAccessDenied):
-		k.note("Could not search for listeners because this user is not allowed to read $all: %s.", advice)
+		k.addNote("Could not search for listeners because this user is not allowed to read $all: %s.", advice)
 	case err != nil:
-		k.fail("Some listeners", err)
+		k.markUnchecked("Some listeners", err)
 	case s.isFull:
-		k.note("Only the first %d listeners found were checked: %s.", maxListeners, advice)
+		k.addNote("Only the first %d listeners found were checked: %s.", maxListeners, advice)
 	case len(s.spans) > 0:
-		k.note("The search for listeners did not reach the start of the log within %v, so listeners that stopped long ago may be missing: %s.",
-			searchLimit, advice)
+		k.addNote("The search for listeners did not reach the start of the log within %v, so listeners that stopped long ago may be missing: %s.",
+			searchTimeout, advice)
 		return slices.Concat(slices.Collect(maps.Keys(s.streams)), k.siblings(ctx)), true
 	}
 	return slices.Collect(maps.Keys(s.streams)), err == nil

@@ -21,19 +21,19 @@ const (
 	maxName    = 1 << 10  // limits short strings, such as names, types, reasons and errors
 )
 
-// place identifies an event by stream and number. Like other large numbers in replies, the number is encoded as a
+// eventRef identifies an event by stream and number. Like other large numbers in replies, the number is encoded as a
 // string, because JavaScript rounds numbers above 2^53.
-type place struct {
+type eventRef struct {
 	Stream string `json:"stream"`
 	Number int64  `json:"number,string"`
 }
 
 // shownEvent is the JSON form of an event that we send to the browser.
 type shownEvent struct {
-	place
+	eventRef
 	At          string    `json:"at"`               // the event number or position in the stream that was read
-	Link        *place    `json:"link,omitempty"`   // the link that led to the event
-	Target      *place    `json:"target,omitempty"` // where an unresolved or dangling link points
+	Link        *eventRef `json:"link,omitempty"`   // the link that led to the event
+	Target      *eventRef `json:"target,omitempty"` // where an unresolved or dangling link points
 	ID          string    `json:"id"`
 	Type        string    `json:"type"`
 	Created     time.Time `json:"created"`
@@ -60,10 +60,11 @@ func eventOf(r eventstore.ResolvedEvent) *eventstore.Event {
 	return r.Event
 }
 
-func placeOf(e *eventstore.Event) place { return place{cut(e.Stream, maxName), e.Number} }
+func refOf(e *eventstore.Event) eventRef { return eventRef{truncate(e.Stream, maxName), e.Number} }
 
-// atOf formats an event's location in the stream that was read: a log position for $all, and otherwise an event number.
-func atOf(r eventstore.ResolvedEvent) string {
+// locationOf formats an event's location in the stream that was read: a log position for $all, and otherwise an event
+// number.
+func locationOf(r eventstore.ResolvedEvent) string {
 	if r.All {
 		return r.Position.String()
 	}
@@ -73,41 +74,41 @@ func atOf(r eventstore.ResolvedEvent) string {
 func show(r eventstore.ResolvedEvent) shownEvent {
 	e, original := eventOf(r), r.Original()
 	shown := shownEvent{
-		place: placeOf(e), At: atOf(r), ID: e.ID.String(), Type: cut(e.Type, maxName), Created: e.Created,
+		eventRef: refOf(e), At: locationOf(r), ID: e.ID.String(), Type: truncate(e.Type, maxName), Created: e.Created,
 		Data: newPreview(e.Data), Metadata: newPreview(e.Metadata), Correlation: correlationOf(e),
 	}
 
 	if e != original {
-		link := placeOf(original)
+		link := refOf(original)
 		shown.Link = &link
 	}
 	if e.Type == "$>" {
 		number, stream, _ := strings.Cut(shown.Data.Text, "@")
 		if n, err := strconv.ParseInt(number, 10, 64); err == nil && stream != "" {
-			shown.Target = &place{cut(stream, maxName), n}
+			shown.Target = &eventRef{truncate(stream, maxName), n}
 		}
 	}
 	if strings.HasPrefix(original.Stream, groupconfig.Prefix) {
-		shown.Reason = showReason(textIn(original.Metadata, "reason"))
+		shown.Reason = showReason(jsonString(original.Metadata, "reason"))
 	}
 	return shown
 }
 
 // showReason formats the reason why a message was parked. It strips the prefix that servers add to a consumer's text.
 func showReason(reason string) string {
-	return cut(servertext.NackReason(reason), maxName)
+	return truncate(servertext.NackReason(reason), maxName)
 }
 
-func correlationOf(e *eventstore.Event) string { return textIn(e.Metadata, "$correlationId") }
+func correlationOf(e *eventstore.Event) string { return jsonString(e.Metadata, "$correlationId") }
 
-// textIn returns the string value of a key in a JSON object, truncated for display. It returns "" if there is none.
-func textIn(object []byte, key string) string {
+// jsonString returns the string value of a key in a JSON object, truncated for display. It returns "" if there is none.
+func jsonString(object []byte, key string) string {
 	var fields map[string]json.RawMessage
 	var text string
 	if !bytes.Contains(object, []byte(key)) || json.Unmarshal(object, &fields) != nil || json.Unmarshal(fields[key], &text) != nil {
 		return ""
 	}
-	return cut(text, maxName)
+	return truncate(text, maxName)
 }
 
 func newPreview(b []byte) preview {
@@ -136,9 +137,9 @@ func runeStart[T string | []byte](text T, limit int) int {
 	return n
 }
 
-// cut truncates text to at most limit bytes, and appends an ellipsis if it has removed any. The result is always a
+// truncate truncates text to at most limit bytes, and appends an ellipsis if it has removed any. The result is always a
 // copy, because a substring could keep a whole page of events in memory.
-func cut(text string, limit int) string {
+func truncate(text string, limit int) string {
 	if n := runeStart(text, limit); n < len(text) {
 		return text[:n] + "…"
 	}

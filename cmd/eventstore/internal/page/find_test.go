@@ -60,8 +60,8 @@ func TestOldThingsAreFoundWithBoundedRequests(t *testing.T) {
 	later := v.writeLater("long")
 	v.write("long", plain(maxSearched)...)
 
-	require.NotContains(t, v.call("GET streams").Streams, old.place)
-	require.Equal(t, shownStream{old.place, "t", old.Created}, get[shownStream](v, "stream", "name", "old/ü"))
+	require.NotContains(t, v.call("GET streams").Streams, old.eventRef)
+	require.Equal(t, shownStream{old.eventRef, "t", old.Created}, get[shownStream](v, "stream", "name", "old/ü"))
 
 	search := get[timeSearch](v, "time", "stream", "$all", "time", later)
 	require.Empty(t, search.At)

@@ -48,7 +48,7 @@ type shownConsumer struct {
 func showGroup(g *admin.Group) shownGroup {
 	shown := shownGroup{
 		Stream: g.Stream, Name: g.Name, Status: g.Status, Lag: g.Lag(), LagIsLowerBound: g.LagIsLowerBound(), OldestWaiting: g.OldestWaiting,
-		Filter: cut(g.Filter, maxName), Processed: g.Processed, Consumers: g.Connections, ParkedStream: admin.ParkedStream(g.Stream, g.Name),
+		Filter: truncate(g.Filter, maxName), Processed: g.Processed, Consumers: g.Connections, ParkedStream: admin.ParkedStream(g.Stream, g.Name),
 	}
 
 	if most, ok := g.LagAtMost(); ok && shown.LagIsLowerBound {
@@ -63,7 +63,7 @@ func showGroup(g *admin.Group) shownGroup {
 	shown.Checkpoint = showCheckpoint(g.Checkpoint)
 
 	for _, c := range g.Consumers[:min(len(g.Consumers), maxConsumers)] {
-		shown.Connections = append(shown.Connections, shownConsumer{cut(c.Name, maxName), cut(c.From, maxName), cut(c.User, maxName), c.InFlight, c.Slots, c.Processed})
+		shown.Connections = append(shown.Connections, shownConsumer{truncate(c.Name, maxName), truncate(c.From, maxName), truncate(c.User, maxName), c.InFlight, c.Slots, c.Processed})
 	}
 	return shown
 }

@@ -35,7 +35,7 @@ func TestAListenerWithAHeldKey(t *testing.T) {
 		require.Equal(t, "1", shown.Checkpoint)
 		require.EqualValues(t, 2, shown.Held)
 		require.Empty(t, shown.Unread)
-		failed := shownFailed{Name: "0@" + stream, Place: &place{stream, 0}, Key: stream, Held: 2}
+		failed := shownFailed{Name: "0@" + stream, Place: &eventRef{stream, 0}, Key: stream, Held: 2}
 		failed.Created = v.call("GET events", "stream", stream).Events[1].Created
 		require.Equal(t, []shownCause{{Kind: "held", Error: "no", Failed: []shownFailed{failed}}}, shown.Causes)
 		require.Equal(t, failed.Created, shown.OldestWaiting)
@@ -45,8 +45,8 @@ func TestAListenerWithAHeldKey(t *testing.T) {
 }
 
 func TestOnlyAWholeNameOfAnEventBecomesALink(t *testing.T) {
-	require.Equal(t, &place{"a@b", 1<<53 + 1}, placeNamed("9007199254740993@a@b"))
+	require.Equal(t, &eventRef{"a@b", 1<<53 + 1}, parseEventRef("9007199254740993@a@b"))
 	for _, name := range []string{"", "3@", "x@a", "3@" + strings.Repeat("a", maxName+1)} {
-		require.Nil(t, placeNamed(name), name)
+		require.Nil(t, parseEventRef(name), name)
 	}
 }

@@ -16,7 +16,7 @@ import (
 // The page listens on 127.0.0.1:2180 and has the host events.example. Each case is what a proxy passes on.
 func TestSignInBehindAProxy(t *testing.T) {
 	v := newVisitor(t, server.Config{}, false)
-	for name, c := range map[string]struct{ url, origin, site, refusal string }{
+	for name, c := range map[string]struct{ url, origin, site, rejection string }{
 		"Host as it is":        {"http://events.example:8080", "http://events.example:8080", "", ""},
 		"Host without port":    {"http://events.example", "http://Events.Example:8080", "", ""},
 		"Host with other port": {"http://events.example:80", "http://events.example:8080", "", ""},
@@ -38,8 +38,8 @@ func TestSignInBehindAProxy(t *testing.T) {
 		}
 		w := httptest.NewRecorder()
 		v.handler.ServeHTTP(w, r)
-		if c.refusal != "" {
-			require.Contains(t, w.Body.String(), c.refusal, name)
+		if c.rejection != "" {
+			require.Contains(t, w.Body.String(), c.rejection, name)
 			require.Empty(t, w.Header().Get("Set-Cookie"), name)
 			continue
 		}

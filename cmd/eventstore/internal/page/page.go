@@ -40,10 +40,10 @@ type Config struct {
 }
 
 const (
-	maxRequests  = 4                // how many requests may use the server at once; further requests wait
-	maxAnonymous = 2                // how many of the concurrent requests may be anonymous reads
-	maxTime      = 20 * time.Second // the timeout of a request, including its wait for a free slot
-	maxBody      = 8 << 10          // the largest request body that we accept, in bytes
+	maxRequests    = 4                // how many requests may use the server at once; further requests wait
+	maxAnonymous   = 2                // how many of the concurrent requests may be anonymous reads
+	requestTimeout = 20 * time.Second // the timeout of a request, including its wait for a free slot
+	maxBody        = 8 << 10          // the largest request body that we accept, in bytes
 )
 
 // policy is our Content-Security-Policy. It lets the browser load only the web UI's own files, and forbids scripts to
@@ -136,7 +136,7 @@ func (h *handler) call(w http.ResponseWriter, r *http.Request, serve func(contex
 		return
 	}
 
-	ctx, cancel := context.WithTimeout(r.Context(), maxTime)
+	ctx, cancel := context.WithTimeout(r.Context(), requestTimeout)
 	defer cancel()
 
 	q := &request{Request: r, form: r.Form, header: w.Header()}
@@ -159,7 +159,7 @@ func (h *handler) call(w http.ResponseWriter, r *http.Request, serve func(contex
 	}
 
 	if errors.Is(err, eventstore.ErrNotAuthenticated) { // the password has changed, or the user is disabled
-		h.sessions.end(r)
+		h.sessions.remove(r)
 	}
 	if err != nil {
 		result = newProblem(err)
@@ -207,5 +207,5 @@ func newProblem(err error) problem {
 	case errors.Is(err, eventstore.ErrStreamNotFound), errors.Is(err, eventstore.ErrEventNotFound), errors.Is(err, admin.ErrNotFound):
 		kind = "missing"
 	}
-	return problem{kind, cut(err.Error(), maxName)}
+	return problem{kind, truncate(err.Error(), maxName)}
 }

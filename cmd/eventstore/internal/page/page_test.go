@@ -84,7 +84,7 @@ func overBoth(t *testing.T, test func(*testing.T, *visitor)) {
 type reply struct {
 	eventList
 	Problem, Message, Key, User, Position, Parked string
-	Streams                                       []place
+	Streams                                       []eventRef
 	Groups                                        []shownGroup
 	Complete                                      bool
 }
@@ -137,7 +137,7 @@ func (v *visitor) write(stream string, events ...eventstore.EventData) {
 	require.NoError(v.t, err)
 }
 
-func TestOtherSitesAreRefused(t *testing.T) {
+func TestOtherSitesAreRejected(t *testing.T) {
 	v := newVisitor(t, server.Config{}, false)
 	const key = keyHeader + ": " + noKey
 	for _, c := range []struct {
@@ -204,7 +204,7 @@ func TestEachRequestHasTheRightsOfItsUser(t *testing.T) {
 func TestWithoutRightsNobodySignsIn(t *testing.T) {
 	v := newVisitor(t, server.Config{NoAuth: true}, true)
 	v.write("a", eventstore.JSONEvent("t", 1))
-	require.Contains(t, v.call("GET streams").Streams, place{"a", 0})
+	require.Contains(t, v.call("GET streams").Streams, eventRef{"a", 0})
 	require.Empty(t, v.call("GET groups").Problem)
 }
 
@@ -224,20 +224,20 @@ func TestASessionNeedsBothSecretsAndEndsWithSignOut(t *testing.T) {
 
 func TestWrongPasswordsAreLimited(t *testing.T) {
 	v := newVisitor(t, server.Config{}, false)
-	for range maxGuesses {
+	for range maxFailures {
 		require.Empty(t, v.signIn("ops", "changeit").Problem, "a right password does not count, and does not end the count")
 		require.Equal(t, "login", v.signIn("admin", "wrong").Problem)
 	}
-	require.Equal(t, errGuesses.Error(), v.signIn("admin", "changeit").Message)
+	require.Equal(t, errTooManyFailures.Error(), v.signIn("admin", "changeit").Message)
 }
 
-func TestSessionsAndGuessesAreBounded(t *testing.T) {
+func TestSessionsAndFailedSignInsAreBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var s sessions
 		begin := func() *http.Request {
 			time.Sleep(time.Second)
 			r := httptest.NewRequestWithContext(t.Context(), http.MethodGet, "/", nil)
-			cookie, key := s.begin(login{user: "ada"})
+			cookie, key := s.create(login{user: "ada"})
 			r.Header.Set("Cookie", cookieName(r)+"="+cookie)
 			r.Header.Set(keyHeader, key)
 			return r
@@ -245,24 +245,24 @@ func TestSessionsAndGuessesAreBounded(t *testing.T) {
 		valid := func(r *http.Request) bool { _, err := s.find(r); return err == nil }
 		first, second := begin(), begin()
 		for range maxSessions - 1 {
-			s.begin(login{})
+			s.create(login{})
 		}
 		require.False(t, valid(first))
 		require.Len(t, s.all, maxSessions)
 		require.True(t, valid(second))
-		time.Sleep(sessionTime)
+		time.Sleep(sessionTTL)
 		require.False(t, valid(second))
 
-		for i := range maxGuessers {
-			require.True(t, s.guess(strconv.Itoa(i)))
+		for i := range maxFailingAddrs {
+			require.True(t, s.countAttempt(strconv.Itoa(i)))
 		}
-		require.False(t, s.guess("another"))
-		time.Sleep(guessTime)
-		require.True(t, s.guess("another"))
+		require.False(t, s.countAttempt("another"))
+		time.Sleep(failureWindow)
+		require.True(t, s.countAttempt("another"))
 	})
 }
 
-func TestVisitorsWithoutALoginLeaveRoomForOthers(t *testing.T) {
+func TestAnonymousVisitorsLeaveCapacityForOthers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var reading atomic.Int32
 		release := make(chan struct{})
@@ -286,7 +286,7 @@ func TestVisitorsWithoutALoginLeaveRoomForOthers(t *testing.T) {
 		v := &visitor{t: t, handler: h, key: noKey}
 		require.Empty(t, v.call("GET session").Problem)
 		require.Contains(t, v.signIn("", "").Message, "the user name must be")
-		cookie, key := h.sessions.begin(login{user: "ada"})
+		cookie, key := h.sessions.create(login{user: "ada"})
 		v.cookie, v.key = &http.Cookie{Name: "eventstore-page-2180", Value: cookie}, key
 		require.Equal(t, "missing", v.call("GET groups").Problem)
 	})

@@ -67,11 +67,11 @@ func (q *request) selectParked(ctx context.Context) (selection, error) {
 // parked returns the messages that a replay or discard would affect, so that the UI can ask the user to confirm.
 func parked(ctx context.Context, q *request) (any, error) { return q.selectParked(ctx) }
 
-// checkAgreed returns an error if n differs from the message count that the user confirmed. Otherwise, we could replay
-// or discard messages that the user has not seen.
-func (q *request) checkAgreed(n int64, done string) error {
-	if agreed := q.form.Get("count"); strconv.FormatInt(n, 10) != agreed {
-		return fmt.Errorf("nothing was %s because the number of parked messages is now %d instead of %s: review them and retry", done, n, agreed)
+// checkConfirmedCount returns an error if n differs from the message count that the user confirmed. Otherwise, we could
+// replay or discard messages that the user has not seen.
+func (q *request) checkConfirmedCount(n int64, done string) error {
+	if confirmed := q.form.Get("count"); strconv.FormatInt(n, 10) != confirmed {
+		return fmt.Errorf("nothing was %s because the number of parked messages is now %d instead of %s: review them and retry", done, n, confirmed)
 	}
 	return nil
 }
@@ -91,7 +91,7 @@ func (h *handler) replay(ctx context.Context, q *request) (any, error) {
 		s.Count, err = a.ParkedCount(ctx, stream, name)
 	}
 	if err == nil {
-		err = q.checkAgreed(s.Count, "replayed")
+		err = q.checkConfirmedCount(s.Count, "replayed")
 	}
 	if err != nil {
 		return nil, err
@@ -121,7 +121,7 @@ func (h *handler) discard(ctx context.Context, q *request) (any, error) {
 
 	s, err := q.selectParked(ctx)
 	if err == nil {
-		err = q.checkAgreed(s.Count, "discarded")
+		err = q.checkConfirmedCount(s.Count, "discarded")
 	}
 	if err != nil || s.Count == 0 {
 		return struct{}{}, err

@@ -85,13 +85,13 @@ func checkpoint(text string) (c eventstore.Checkpoint, err error) {
 
 // shownStream is the JSON summary of a stream: its name, and the number, type and time of its last event.
 type shownStream struct {
-	place
+	eventRef
 	Type    string    `json:"type"`
 	Created time.Time `json:"created,omitzero"`
 }
 
 func showStream(last *eventstore.Event) shownStream {
-	return shownStream{placeOf(last), cut(last.Type, 100), last.Created}
+	return shownStream{refOf(last), truncate(last.Type, 100), last.Created}
 }
 
 // streams lists the recently written streams, newest first. It finds them by scanning the end of $all.
@@ -100,7 +100,7 @@ func streams(ctx context.Context, q *request) (any, error) {
 	s := scan{stream: eventstore.AllStreams, next: eventstore.End, backward: true, limit: maxSearched}
 	err := s.run(ctx, q, func(r eventstore.ResolvedEvent) bool {
 		e := r.Original()
-		if last := placeOf(e); !seen[last.Stream] {
+		if last := refOf(e); !seen[last.Stream] {
 			seen[last.Stream] = true
 			found = append(found, showStream(e))
 		}

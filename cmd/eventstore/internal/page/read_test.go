@@ -78,9 +78,9 @@ func TestLinksAndDeletedStreams(t *testing.T) {
 		require.NoError(t, err)
 		events := v.call("GET events", "stream", "links").Events
 		require.Len(t, events, 2)
-		require.Equal(t, place{"here", 0}, events[0].place)
-		require.Equal(t, &place{"links", 1}, events[0].Link)
-		require.Equal(t, &place{"gone", 0}, events[1].Target)
+		require.Equal(t, eventRef{"here", 0}, events[0].eventRef)
+		require.Equal(t, &eventRef{"links", 1}, events[0].Link)
+		require.Equal(t, &eventRef{"gone", 0}, events[1].Target)
 		require.Equal(t, "deleted", v.call("GET events", "stream", "gone").Problem)
 		require.Equal(t, "missing", v.call("GET events", "stream", "never").Problem)
 		require.Equal(t, "missing", v.call("GET position", "stream", "never", "at", "0").Problem)

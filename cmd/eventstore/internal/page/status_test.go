@@ -89,10 +89,10 @@ func TestEachSessionHasItsOwnChecker(t *testing.T) {
 		require.NoError(t, err)
 		return found.checker
 	}
-	cookie, key := s.begin(login{user: "ada"})
+	cookie, key := s.create(login{user: "ada"})
 	first := checker(cookie, key)
 	require.Same(t, first, checker(cookie, key))
-	require.NotSame(t, first, checker(s.begin(login{user: "grace"})))
+	require.NotSame(t, first, checker(s.create(login{user: "grace"})))
 	require.NotSame(t, first, checker("", noKey))
 }
 

@@ -23,8 +23,8 @@ type permissions struct {
 
 func (d *side) readPermissions(ctx context.Context) (p permissions, err error) {
 	data := map[string]*[]byte{access.SettingsStream: new([]byte), policySettings: &p.policies, streammeta.Prefix + eventstore.AllStreams: nil}
-	err = parallel.Each(ctx, manyReads, slices.Collect(maps.Keys(data)), func(ctx context.Context, name string) error {
-		switch e, _, err := d.final(ctx, name); {
+	err = parallel.Each(ctx, maxSmallReads, slices.Collect(maps.Keys(data)), func(ctx context.Context, name string) error {
+		switch e, _, err := d.readLast(ctx, name); {
 		case e == nil:
 			return err
 		case data[name] == nil:
@@ -69,7 +69,7 @@ func (v *Verifier) compareDefaults(ctx context.Context, r *Report) error {
 		return err
 	})
 	if err != nil {
-		return v.noteRefused(err, "the default ACLs were not verified")
+		return v.addDeniedNote(err, "the default ACLs were not verified")
 	}
 
 	const advice = "; fix this, or pass --accept access"
@@ -93,9 +93,9 @@ func (v *Verifier) compareDefaults(ctx context.Context, r *Report) error {
 	return nil
 }
 
-// noteRefused turns an "access denied" error into a note in the report. It returns any other error unchanged.
-func (v *Verifier) noteRefused(err error, what string) error {
-	p, other := refused(err)
+// addDeniedNote turns an "access denied" error into a note in the report. It returns any other error unchanged.
+func (v *Verifier) addDeniedNote(err error, what string) error {
+	p, other := rejectionProblem(err)
 	if other != nil || p.kind != isUnreadable {
 		return err
 	}
@@ -103,11 +103,11 @@ func (v *Verifier) noteRefused(err error, what string) error {
 	return nil
 }
 
-// ofProjection is the default metadata that a system projection writes when it creates a stream.
-var ofProjection = &metadata{data: []byte(`{"$acl":{"$r":"$all","$mr":"$all"}}`), obeyed: true}
+// projectionDefaults is the default metadata that a system projection writes when it creates a stream.
+var projectionDefaults = &metadata{data: []byte(`{"$acl":{"$r":"$all","$mr":"$all"}}`), obeyed: true}
 
 func (d *side) recordProjected(name string, m *metadata) {
-	if differentKey(ofProjection, m) == "" {
+	if differentKey(projectionDefaults, m) == "" {
 		delete(d.projected, name)
 	} else {
 		d.projected[strings.Clone(name)] = m
@@ -125,11 +125,11 @@ func (v *Verifier) compareProjected(ctx context.Context, r *Report) error {
 
 	for _, name := range slices.Sorted(maps.Keys(v.from.projected)) {
 		want, got := v.from.projected[name], v.to.projected[name]
-		if v.to.blind {
+		if v.to.logDenied {
 			var err error
 			got, err = v.to.readMetadata(ctx, name)
 			if err != nil {
-				p, err := refused(err)
+				p, err := rejectionProblem(err)
 				v.add(r, "stream "+quote(name), p)
 				if err != nil {
 					return err

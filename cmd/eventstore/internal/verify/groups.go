@@ -85,7 +85,7 @@ func (d *side) creationOf(key groupKey) (creation, bool) {
 
 // readGroups returns a server's groups on the streams that are selected for verification.
 func (v *Verifier) readGroups(ctx context.Context, d *side) ([]groupconfig.Group, error) {
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithTimeout(ctx, readTimeout)
 	defer cancel()
 
 	groups, err := groupconfig.Read(ctx, d.client)
@@ -95,18 +95,18 @@ func (v *Verifier) readGroups(ctx context.Context, d *side) ([]groupconfig.Group
 	return slices.DeleteFunc(groups, func(g groupconfig.Group) bool { return !v.Select.HasGroupsOf(g.Stream) }), nil
 }
 
-// stamp is a snapshot of a group's state. We compare two stamps to find out whether the group changed in between.
-type stamp struct {
+// groupSnapshot captures a group's state. We compare two snapshots to find out whether the group changed in between.
+type groupSnapshot struct {
 	settings                   string
 	checkpoint, parked, replay int64 // the last event numbers of the checkpoint stream, parked stream and its metadata
 }
 
-func (d *side) readStamp(ctx context.Context, g *groupconfig.Group) (s stamp, err error) {
+func (d *side) readSnapshot(ctx context.Context, g *groupconfig.Group) (s groupSnapshot, err error) {
 	s.settings = fmt.Sprint(g.Settings, g.From, g.Filter)
 	parked := keyOf(g).parked()
 	last := map[string]*int64{groupconfig.CheckpointStream(g.Stream, g.Name): &s.checkpoint, parked: &s.parked, streammeta.Prefix + parked: &s.replay}
 	err = parallel.Each(ctx, len(last), slices.Collect(maps.Keys(last)), func(ctx context.Context, stream string) (err error) {
-		_, *last[stream], err = d.final(ctx, stream)
+		_, *last[stream], err = d.readLast(ctx, stream)
 		return err
 	})
 	return s, err
@@ -121,16 +121,16 @@ func (v *Verifier) RememberGroups(ctx context.Context) {
 	}
 
 	groups, err := v.readGroups(ctx, v.from)
-	stamps := make([]stamp, len(groups))
-	err = cmp.Or(err, parallel.Range(ctx, manyReads, len(groups), func(ctx context.Context, i int) (err error) {
-		stamps[i], err = v.from.readStamp(ctx, &groups[i])
+	snapshots := make([]groupSnapshot, len(groups))
+	err = cmp.Or(err, parallel.Range(ctx, maxSmallReads, len(groups), func(ctx context.Context, i int) (err error) {
+		snapshots[i], err = v.from.readSnapshot(ctx, &groups[i])
 		return err
 	}))
 
 	if err == nil {
-		byKey := make(map[groupKey]stamp, len(groups))
+		byKey := make(map[groupKey]groupSnapshot, len(groups))
 		for i := range groups {
-			byKey[keyOf(&groups[i])] = stamps[i]
+			byKey[keyOf(&groups[i])] = snapshots[i]
 		}
 		v.remembered.Store(&byKey)
 	}
@@ -141,7 +141,7 @@ type group struct {
 	groupKey
 
 	in       [2]*groupconfig.Group // the configuration on each server; nil if the target lacks the group
-	places   [2]place
+	resume   [2]resumePoint
 	problem  *problem // a difference in the settings or the parked messages
 	skipped  string   // an event that is unhandled in the source, but that the target would skip
 	repeated string   // an event that is handled in the source, but that the target would redeliver
@@ -160,7 +160,7 @@ func (v *Verifier) compareGroups(ctx context.Context, r *Report) error {
 		return err
 	})
 	if err != nil {
-		return v.groupsRefused(r, err)
+		return v.handleGroupsError(r, err)
 	}
 
 	r.Groups = len(stored[source])
@@ -173,17 +173,17 @@ func (v *Verifier) compareGroups(ctx context.Context, r *Report) error {
 		key := keyOf(&stored[target][i])
 		if s := v.byName[key.stream]; byKey[key] != nil {
 			byKey[key].in[target] = &stored[target][i]
-		} else if v.alone && (s != nil && s.inSource || scope.OfServer(key.stream)) {
+		} else if v.standalone && (s != nil && s.inSource || scope.OfServer(key.stream)) {
 			v.add(r, key.String(), differs("it exists only on the target; delete it there, or pass --no-groups"))
 		} else {
 			v.notes.Add(noteGroupOnly, key.String())
 		}
 	}
 
-	err = parallel.Each(ctx, manyGroups, groups, func(ctx context.Context, g *group) (err error) {
+	err = parallel.Each(ctx, maxParallelGroups, groups, func(ctx context.Context, g *group) (err error) {
 		g.problem, err = v.compareGroup(ctx, g)
 		if err != nil {
-			g.problem, err = refused(err)
+			g.problem, err = rejectionProblem(err)
 		}
 		return err
 	})
@@ -199,13 +199,13 @@ func (v *Verifier) compareGroups(ctx context.Context, r *Report) error {
 	return err
 }
 
-// manyGroups limits how many groups we compare concurrently.
-const manyGroups = 64
+// maxParallelGroups limits how many groups we compare concurrently.
+const maxParallelGroups = 64
 
-// groupsRefused handles an error from listing a server's groups. A rejected read is a problem only if the source's log
-// shows a selected group. Otherwise there was nothing to copy, and a note is enough.
-func (v *Verifier) groupsRefused(r *Report, err error) error {
-	p, err := refused(err)
+// handleGroupsError handles an error from listing a server's groups. A rejected read is a problem only if the source's
+// log shows a selected group. Otherwise there was nothing to copy, and a note is enough.
+func (v *Verifier) handleGroupsError(r *Report, err error) error {
+	p, err := rejectionProblem(err)
 	for _, list := range v.from.creations {
 		for key := range list.of {
 			if v.Select.HasGroupsOf(key.stream) {
@@ -239,7 +239,7 @@ func (v *Verifier) compareGroup(ctx context.Context, g *group) (*problem, error)
 		}
 	}
 
-	if p, err := v.findPlaces(ctx, g); p != nil || err != nil {
+	if p, err := v.findResumePoints(ctx, g); p != nil || err != nil {
 		return p, err
 	}
 	return v.compareParked(ctx, g)
@@ -264,7 +264,7 @@ func (v *Verifier) addGroup(ctx context.Context, r *Report, g *group) error {
 	case g.skipped != "":
 		p = differs("on the target it would skip %s, which it has not handled in the source; if only a test has used it on the target, "+
 			"delete it there", g.skipped)
-	case g.repeated != "" && g.places[source].exact:
+	case g.repeated != "" && g.resume[source].exact:
 		p, harmless = behind("on the target it would receive %s again, which it has already handled in the source", g.repeated), true
 	default:
 		return nil
@@ -272,13 +272,13 @@ func (v *Verifier) addGroup(ctx context.Context, r *Report, g *group) error {
 
 	// A copy does not overwrite a group that already has a checkpoint on the target, so its position may differ. A
 	// filtered group can get such a checkpoint even without a consumer.
-	if g.problem == nil && g.places[target].stored && (!v.alone || harmless && g.in[target].Filter != nil) {
+	if g.problem == nil && g.resume[target].stored && (!v.standalone || harmless && g.in[target].Filter != nil) {
 		v.notes.Add(noteGroupRuns, g.String())
 		return nil
 	}
 
 	if remembered := v.remembered.Load(); remembered != nil && p.kind != isUnreadable {
-		now, err := v.from.readStamp(ctx, g.in[source])
+		now, err := v.from.readSnapshot(ctx, g.in[source])
 		if err != nil {
 			return err
 		}

@@ -22,9 +22,9 @@ const (
 
 // side is one of the two servers, along with what we have learned from reading its log.
 type side struct {
-	index  int
-	client *eventstore.Client
-	blind  bool // the user is not allowed to read $all on this server
+	index     int
+	client    *eventstore.Client
+	logDenied bool // the user is not allowed to read $all on this server
 
 	end       *eventstore.ResolvedEvent // the log's last event when we last checked, or nil
 	read      eventstore.Position       // we have read the log up to this position
@@ -34,18 +34,18 @@ type side struct {
 
 func newSide(index int, client *eventstore.Client) *side {
 	d := &side{index: index, client: client}
-	d.forget()
+	d.reset()
 	return d
 }
 
-func (d *side) forget() {
+func (d *side) reset() {
 	d.read, d.projected, d.creations = beforeLog, make(map[string]*metadata), make(map[string]*creations)
 }
 
 func (d *side) String() string { return [...]string{"the source", "the target"}[d.index] }
 
-// trace summarizes what one server's log contains for a stream.
-type trace struct {
+// logSummary summarizes what one server's log contains for a stream.
+type logSummary struct {
 	last     int64     // the highest event number, or -1
 	metadata *metadata // the stream's latest metadata, or nil
 	deleted  int64     // the commit position of the delete, or 0 if the stream is not deleted
@@ -58,14 +58,14 @@ type trace struct {
 // findEnd updates d.end to the last event of the log, and reports whether the previous last event has disappeared. That
 // happens if the server restarts with another database, or if a scavenge removes the event.
 func (d *side) findEnd(ctx context.Context) (lost bool, err error) {
-	if d.blind {
+	if d.logDenied {
 		return false, nil
 	}
 
 	before := d.end
-	d.end, _, err = d.final(ctx, eventstore.AllStreams)
-	d.blind = d.index == target && errors.Is(err, eventstore.ErrAccessDenied)
-	if d.blind {
+	d.end, _, err = d.readLast(ctx, eventstore.AllStreams)
+	d.logDenied = d.index == target && errors.Is(err, eventstore.ErrAccessDenied)
+	if d.logDenied {
 		return false, nil
 	}
 	if err != nil || before == nil {
@@ -74,7 +74,7 @@ func (d *side) findEnd(ctx context.Context) (lost bool, err error) {
 
 	now := d.end
 	if now != nil && now.Position.Compare(before.Position) > 0 {
-		now, _, err = d.first(ctx, eventstore.AllStreams, eventstore.AtPosition(before.Position))
+		now, _, err = d.readFirst(ctx, eventstore.AllStreams, eventstore.AtPosition(before.Position))
 		// Only a timeout or cancellation is an error. Any other failure counts as a lost event, because a different
 		// database may reject the position as invalid.
 		if err != nil && (ctx.Err() != nil || errors.Is(err, context.DeadlineExceeded)) {
@@ -111,8 +111,8 @@ func (v *Verifier) readLogs(ctx context.Context, upTo *eventstore.Position) erro
 	}
 	v.later = nil
 
-	if v.to.blind {
-		v.notes.Add(noteBlind, "")
+	if v.to.logDenied {
+		v.notes.Add(noteLogDenied, "")
 		if v.newest != nil { // recheck the newest stream, because a target that loses data loses that first
 			v.markChanged(v.newest)
 		}
@@ -130,8 +130,8 @@ func (v *Verifier) readLogs(ctx context.Context, upTo *eventstore.Position) erro
 
 // startOver discards all results, so that every known stream is compared again from the beginning.
 func (v *Verifier) startOver() {
-	v.from.forget()
-	v.to.forget()
+	v.from.reset()
+	v.to.reset()
 	v.order, v.changed, v.failed = newOrder(), nil, nil
 	v.events.Store(0)
 	for _, s := range v.streams {
@@ -148,7 +148,7 @@ func (v *Verifier) readLog(ctx context.Context, d *side, upTo eventstore.Positio
 
 	d.read = upTo
 	return d.openLog(after, upTo, v.Select.Filter()).each(ctx, func(r *eventstore.ResolvedEvent) error {
-		v.show(start, end, r.Position.Commit-after.Commit, upTo.Commit-after.Commit)
+		v.updateProgress(start, end, r.Position.Commit-after.Commit, upTo.Commit-after.Commit)
 		name, isMetadata := strings.CutPrefix(r.Event.Stream, streammeta.Prefix)
 		switch s := v.selected(name); {
 		case s != nil:
@@ -200,10 +200,10 @@ func (s *stream) record(index int, r *eventstore.ResolvedEvent, isMetadata bool)
 	case e.Type == "$streamDeleted" && e.Number >= math.MaxInt32:
 		t.deleted, t.hard = r.Position.Commit, true
 	case e.Number <= t.last:
-		if s.twice == nil {
-			s.twice = make(map[int64]bool)
+		if s.duplicates == nil {
+			s.duplicates = make(map[int64]bool)
 		}
-		s.twice[e.Number] = true
+		s.duplicates[e.Number] = true
 	default:
 		t.last, t.deleted, t.written = e.Number, 0, r.Position.Commit
 		t.count, t.sum = t.count+1, t.sum+hash(e)
@@ -229,7 +229,7 @@ func (s *stream) deletedInLogs() bool {
 	if from.deleted == 0 || to.deleted == 0 || from.hard || to.hard {
 		return from.hard && to.hard
 	}
-	return s.twice == nil && from.last == to.last && bytes.Equal(from.metadata.data, to.metadata.data) &&
+	return s.duplicates == nil && from.last == to.last && bytes.Equal(from.metadata.data, to.metadata.data) &&
 		from.metadata.rules().TruncateBefore == streammeta.Deleted
 }
 
@@ -237,7 +237,7 @@ func (s *stream) deletedInLogs() bool {
 // events, starting at 0 and without gaps or duplicates. No delete or metadata rule may be able to hide an event.
 func (s *stream) equalInLogs() bool {
 	from, to := &s.in[source], &s.in[target]
-	if s.twice != nil || from.count == 0 || from.count != from.last+1 || from.last != to.last || from.sum != to.sum || from.deleted+to.deleted != 0 {
+	if s.duplicates != nil || from.count == 0 || from.count != from.last+1 || from.last != to.last || from.sum != to.sum || from.deleted+to.deleted != 0 {
 		return false
 	}
 
@@ -250,14 +250,14 @@ func (s *stream) equalInLogs() bool {
 		rules.MaxAge == 0 && rules.MaxCount == 0 && rules.TruncateBefore == 0
 }
 
-// findLater marks the streams that were written after the part of the log that this round covers. These writes can
-// cause temporary differences, so the streams are left for the next round.
-func (v *Verifier) findLater(ctx context.Context, d *side) error {
-	if d.blind {
+// findLaterWrites marks the streams that were written after the part of the log that this round covers. These writes
+// can cause temporary differences, so the streams are left for the next round.
+func (v *Verifier) findLaterWrites(ctx context.Context, d *side) error {
+	if d.logDenied {
 		return nil
 	}
 
-	end, _, err := d.final(ctx, eventstore.AllStreams)
+	end, _, err := d.readLast(ctx, eventstore.AllStreams)
 	if end == nil {
 		return err
 	}

@@ -28,7 +28,7 @@ func metadataOf(e *eventstore.Event) *metadata {
 }
 
 func (d *side) readMetadata(ctx context.Context, stream string) (*metadata, error) {
-	e, _, err := d.final(ctx, streammeta.Prefix+stream)
+	e, _, err := d.readLast(ctx, streammeta.Prefix+stream)
 	if e == nil {
 		return nil, err
 	}

@@ -24,28 +24,29 @@ func (e event) String() string { return quote(itoa(e.number) + "@" + e.stream.na
 // shared returns the identity of a log event if the event is readable on both servers, and otherwise the zero value.
 func (v *Verifier) shared(e *eventstore.Event) event {
 	s := v.byName[e.Stream]
-	if s == nil || !s.has(e.Number) || e.Number > min(s.in[source].last, s.in[target].last) || s.twice[e.Number] {
+	if s == nil || !s.has(e.Number) || e.Number > min(s.in[source].last, s.in[target].last) || s.duplicates[e.Number] {
 		return event{}
 	}
 	return event{s, e.Number}
 }
 
-// cut is a point at which the two logs line up: both have the same set of shared events before it. If the copy
+// alignment is a point at which the two logs line up: both have the same set of shared events before it. If the copy
 // preserved the order, every gap between shared events is such a point. To compare a group's positions, we need to read
 // only the part of the logs between two of these points.
-type cut struct {
+type alignment struct {
 	before, after [2]eventstore.Position // the positions of the shared events on either side, in each log
 }
 
-// cutEvery is the minimum distance, in bytes of log, between the alignment points that we keep. It limits memory use.
-const cutEvery = 64 << 10
+// alignmentInterval is the minimum distance, in bytes of log, between the alignment points that we keep. It limits
+// memory use.
+const alignmentInterval = 64 << 10
 
 // order holds the state of comparing the event order of the two logs, so that each round can resume it.
 type order struct {
-	read    [2]eventstore.Position // we have compared each log up to this position
-	last    [2]eventstore.Position // the position of the last shared event in each log
-	cuts    []cut
-	problem *problem
+	read       [2]eventstore.Position // we have compared each log up to this position
+	last       [2]eventstore.Position // the position of the last shared event in each log
+	alignments []alignment
+	problem    *problem
 }
 
 func newOrder() order {
@@ -53,15 +54,15 @@ func newOrder() order {
 	return order{read: start, last: start}
 }
 
-// addCut records that the two logs line up just before the positions in next. It skips the point if it is close to the
-// previous point in both logs.
-func (o *order) addCut(next [2]eventstore.Position) {
-	if n := len(o.cuts); n > 0 {
-		if near := o.cuts[n-1].after; next[source].Commit-near[source].Commit < cutEvery && next[target].Commit-near[target].Commit < cutEvery {
+// addAlignment records that the two logs line up just before the positions in next. It skips the point if it is close
+// to the previous point in both logs.
+func (o *order) addAlignment(next [2]eventstore.Position) {
+	if n := len(o.alignments); n > 0 {
+		if near := o.alignments[n-1].after; next[source].Commit-near[source].Commit < alignmentInterval && next[target].Commit-near[target].Commit < alignmentInterval {
 			return
 		}
 	}
-	o.cuts = append(o.cuts, cut{o.last, next})
+	o.alignments = append(o.alignments, alignment{o.last, next})
 }
 
 // walk iterates over one server's log, yielding only the events that are readable on both servers.
@@ -98,7 +99,7 @@ func (w *walk) advance(ctx context.Context, v *Verifier) error {
 // which the logs line up, which we need later to compare the positions of groups.
 func (v *Verifier) compareOrder(ctx context.Context) error {
 	o := &v.order
-	if v.to.blind || v.Unordered && !v.Groups {
+	if v.to.logDenied || v.Unordered && !v.Groups {
 		return nil
 	}
 
@@ -127,13 +128,13 @@ func (v *Verifier) compareOrder(ctx context.Context) error {
 		}
 
 		if imbalance == 0 && from.event.stream != nil && to.event.stream != nil {
-			o.addCut([2]eventstore.Position{from.position, to.position})
+			o.addAlignment([2]eventstore.Position{from.position, to.position})
 		}
 		if from.event != to.event {
 			imbalance += maphash.Comparable(seed, from.event) - maphash.Comparable(seed, to.event)
 		}
 
-		v.show(startOfOrder, endOfRound, from.position.Commit-start, v.from.read.Commit-start)
+		v.updateProgress(startOfOrder, endOfRound, from.position.Commit-start, v.from.read.Commit-start)
 		for i, w := range walks {
 			if w.event.stream != nil {
 				o.last[i] = w.position
@@ -162,7 +163,7 @@ func (v *Verifier) checkMismatch(ctx context.Context, from, to *walk) error {
 			continue
 		}
 
-		shown, err := pair[1].side.shows(ctx, e.stream.name, e.number)
+		shown, err := pair[1].side.isReadable(ctx, e.stream.name, e.number)
 		if err != nil {
 			return err
 		}

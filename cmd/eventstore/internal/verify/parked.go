@@ -48,9 +48,9 @@ func (d *side) readParked(ctx context.Context, key groupKey) (messages []string,
 	}
 
 	// Projection streams are numbered differently on each server, so follow links into them to the original event.
-	return messages, parallel.Each(ctx, manyGroups, indirect, func(ctx context.Context, i int) error {
+	return messages, parallel.Each(ctx, maxParallelGroups, indirect, func(ctx context.Context, i int) error {
 		stream, number := parseLink(messages[i])
-		link, _, err := d.first(ctx, stream, eventstore.At(number))
+		link, _, err := d.readFirst(ctx, stream, eventstore.At(number))
 		if link != nil && link.Event.Number == number && link.Event.Type == linkType {
 			messages[i] = string(link.Event.Data)
 		}
@@ -58,9 +58,9 @@ func (d *side) readParked(ctx context.Context, key groupKey) (messages []string,
 	})
 }
 
-// replays reports whether we can expect a copy to contain a parked message. That is not the case if, for example, the
-// message's event has been deleted or was written by the server itself.
-func (v *Verifier) replays(g *group, message string) bool {
+// expectsInCopy reports whether we can expect a copy to contain a parked message. That is not the case if, for example,
+// the message's event has been deleted or was written by the server itself.
+func (v *Verifier) expectsInCopy(g *group, message string) bool {
 	name, number := parseLink(message)
 	if s := v.byName[name]; s != nil {
 		return s.has(number) || number > s.in[source].last && s.in[source].deleted == 0
@@ -87,7 +87,7 @@ func (v *Verifier) compareParked(ctx context.Context, g *group) (*problem, error
 		}
 
 		for _, message := range messages {
-			if !v.replays(g, message) {
+			if !v.expectsInCopy(g, message) {
 				continue
 			}
 			count++
@@ -101,7 +101,7 @@ func (v *Verifier) compareParked(ctx context.Context, g *group) (*problem, error
 	messages := slices.Sorted(maps.Keys(surplus))
 	extra := slices.IndexFunc(messages, func(message string) bool { return surplus[message] < 0 })
 	lacking := slices.IndexFunc(messages, func(message string) bool { return surplus[message] > 0 })
-	switch used := g.places[target].stored && !v.alone; {
+	switch used := g.resume[target].stored && !v.standalone; {
 	case extra >= 0 && !used:
 		return differs("only the target has the parked message %.200q", messages[extra]), nil
 	case lacking >= 0:

@@ -16,8 +16,8 @@ import (
 	"github.com/goeventstore/eventstore/internal/base/pause"
 )
 
-// place is the point at which a group resumes delivery on one server.
-type place struct {
+// resumePoint is the point at which a group resumes delivery on one server.
+type resumePoint struct {
 	at     eventstore.Checkpoint
 	stored bool // the group has stored a checkpoint, rather than only a configured start
 	exact  bool // false if the point depends on a creation time that a scavenge may have obscured
@@ -41,10 +41,10 @@ func nextNumber(at eventstore.Checkpoint) int64 {
 	return number
 }
 
-// readPlace determines where a group resumes delivery on this server. If that is not possible, unknown says why.
-func (d *side) readPlace(ctx context.Context, g *groupconfig.Group, useCheckpoint bool) (p place, unknown string, err error) {
-	p = place{at: g.From, exact: true}
-	e, _, err := d.final(ctx, groupconfig.CheckpointStream(g.Stream, g.Name))
+// readResumePoint determines where a group resumes delivery on this server. If that is not possible, unknown says why.
+func (d *side) readResumePoint(ctx context.Context, g *groupconfig.Group, useCheckpoint bool) (p resumePoint, unknown string, err error) {
+	p = resumePoint{at: g.From, exact: true}
+	e, _, err := d.readLast(ctx, groupconfig.CheckpointStream(g.Stream, g.Name))
 	if err != nil {
 		return p, "", err
 	}
@@ -73,14 +73,14 @@ func (d *side) readPlace(ctx context.Context, g *groupconfig.Group, useCheckpoin
 	return p, "", nil
 }
 
-// findPlaces determines where a group resumes on each server. If the group's stream has the same event numbers on both,
-// it also records any event that the target would skip or repeat.
-func (v *Verifier) findPlaces(ctx context.Context, g *group) (*problem, error) {
+// findResumePoints determines where a group resumes on each server. If the group's stream has the same event numbers on
+// both, it also records any event that the target would skip or repeat.
+func (v *Verifier) findResumePoints(ctx context.Context, g *group) (*problem, error) {
 	for _, d := range []*side{v.from, v.to} {
 		// Ignore the target's checkpoint for a filtered group. The server advances that checkpoint even without a
 		// consumer, and even past events that the group has yet to deliver.
-		p, unknown, err := d.readPlace(ctx, g.in[d.index], d == v.from || g.in[target].Filter == nil)
-		g.places[d.index] = p
+		p, unknown, err := d.readResumePoint(ctx, g.in[d.index], d == v.from || g.in[target].Filter == nil)
+		g.resume[d.index] = p
 		if err != nil {
 			return nil, err
 		}
@@ -94,7 +94,7 @@ func (v *Verifier) findPlaces(ctx context.Context, g *group) (*problem, error) {
 		return v.findPositions(ctx, g)
 	}
 
-	want, got := nextNumber(g.places[source].at), nextNumber(g.places[target].at)
+	want, got := nextNumber(g.resume[source].at), nextNumber(g.resume[target].at)
 	if s := v.byName[g.stream]; s != nil { // hidden events are never delivered, so ignore them
 		first := min(s.first, max(s.in[source].last, s.in[target].last)+1)
 		if s.in[source].hard {
@@ -111,19 +111,19 @@ func (v *Verifier) findPlaces(ctx context.Context, g *group) (*problem, error) {
 	return nil, nil
 }
 
-// projectionPatience is how long a projection's stream may stop growing before we give up waiting for it to reach a
+// projectionTimeout is how long a projection's stream may stop growing before we give up waiting for it to reach a
 // group's position.
-const projectionPatience = 10 * time.Second
+const projectionTimeout = 10 * time.Second
 
 // findPositions converts a group's resume points to log positions. Groups on $all and on projection streams need this,
 // because their checkpoints cannot be compared directly between servers.
 func (v *Verifier) findPositions(ctx context.Context, g *group) (*problem, error) {
-	if v.to.blind {
+	if v.to.logDenied {
 		return nil, nil
 	}
 
 	for _, d := range []*side{v.from, v.to} {
-		p := &g.places[d.index]
+		p := &g.resume[d.index]
 		position, isPosition := p.at.Position()
 		switch next := nextNumber(p.at); {
 		case isPosition && p.at.Exclusive():
@@ -131,7 +131,7 @@ func (v *Verifier) findPositions(ctx context.Context, g *group) (*problem, error
 		case isPosition, next == 0:
 			p.position = position
 		default:
-			link, err := d.awaitLink(ctx, g.stream, next-1, d == v.to && g.places[source].position != afterLog)
+			link, err := d.awaitLink(ctx, g.stream, next-1, d == v.to && g.resume[source].position != afterLog)
 			if err != nil {
 				return nil, err
 			}
@@ -142,7 +142,7 @@ func (v *Verifier) findPositions(ctx context.Context, g *group) (*problem, error
 				Prepare int64  `json:"$p"`
 			}
 			switch {
-			case link == nil && d == v.to && g.places[source].position != afterLog:
+			case link == nil && d == v.to && g.resume[source].position != afterLog:
 				return behind("on the target it resumes at %d, which the stream has not reached yet; let the projections catch up", next), nil
 			case link == nil:
 				p.position = afterLog
@@ -165,7 +165,7 @@ func (v *Verifier) findPositions(ctx context.Context, g *group) (*problem, error
 // true, it keeps polling for as long as the projection is catching up.
 func (d *side) awaitLink(ctx context.Context, stream string, number int64, wait bool) (*eventstore.Event, error) {
 	for before, grown := int64(-1), time.Now(); ; {
-		link, _, err := d.first(ctx, stream, eventstore.At(number))
+		link, _, err := d.readFirst(ctx, stream, eventstore.At(number))
 		if link != nil {
 			return link.Event, nil
 		}
@@ -173,55 +173,55 @@ func (d *side) awaitLink(ctx context.Context, stream string, number int64, wait 
 			return nil, err
 		}
 
-		_, last, err := d.final(ctx, stream)
+		_, last, err := d.readLast(ctx, stream)
 		if last > before {
 			before, grown = last, time.Now()
 		}
-		if err != nil || time.Since(grown) > projectionPatience {
+		if err != nil || time.Since(grown) > projectionTimeout {
 			return nil, err
 		}
 
-		if err := pause.For(ctx, settleTime); err != nil {
+		if err := pause.For(ctx, recheckDelay); err != nil {
 			return nil, err
 		}
 	}
 }
 
-// stretch is a range of both logs that we must read to compare the positions of some groups.
-type stretch struct {
+// logRange is a range of both logs that we must read to compare the positions of some groups.
+type logRange struct {
 	start, end int // the range's bounds, as indexes into the points at which the logs line up
 	groups     []*group
 }
 
 // comparePositionsInLog finds events that groups on $all or on projection streams would skip or repeat on the target.
 func (v *Verifier) comparePositionsInLog(ctx context.Context, groups []*group) error {
-	cuts := append(slices.Clip(v.order.cuts), cut{v.order.last, [2]eventstore.Position{afterLog, afterLog}})
+	points := append(slices.Clip(v.order.alignments), alignment{v.order.last, [2]eventstore.Position{afterLog, afterLog}})
 
 	// For each group, find two points at which the logs line up, and which enclose its positions on both servers. The
 	// group has handled everything before the first point and nothing after the second, so only the events in between
 	// can differ.
-	var all []*stretch
+	var all []*logRange
 	for _, g := range groups {
-		if !g.places[target].inLog {
+		if !g.resume[target].inLog {
 			continue
 		}
 
-		from, to := g.places[source].position, g.places[target].position
-		start := sort.Search(len(cuts), func(i int) bool {
-			return cuts[i].before[source].Compare(from) >= 0 || cuts[i].before[target].Compare(to) >= 0
+		from, to := g.resume[source].position, g.resume[target].position
+		start := sort.Search(len(points), func(i int) bool {
+			return points[i].before[source].Compare(from) >= 0 || points[i].before[target].Compare(to) >= 0
 		}) - 1
-		end := sort.Search(len(cuts), func(i int) bool {
-			return cuts[i].after[source].Compare(from) >= 0 && cuts[i].after[target].Compare(to) >= 0
+		end := sort.Search(len(points), func(i int) bool {
+			return points[i].after[source].Compare(from) >= 0 && points[i].after[target].Compare(to) >= 0
 		})
 		start = max(start, 0)
 		if start < end {
-			all = append(all, &stretch{start, end, []*group{g}})
+			all = append(all, &logRange{start, end, []*group{g}})
 		}
 	}
 
 	// Merge overlapping ranges, so that each part of the logs is read only once.
-	slices.SortFunc(all, func(a, b *stretch) int { return cmp.Compare(a.start, b.start) })
-	var joined []*stretch
+	slices.SortFunc(all, func(a, b *logRange) int { return cmp.Compare(a.start, b.start) })
+	var joined []*logRange
 	for _, s := range all {
 		if n := len(joined); n > 0 && s.start < joined[n-1].end {
 			joined[n-1].end, joined[n-1].groups = max(joined[n-1].end, s.end), append(joined[n-1].groups, s.groups...)
@@ -245,10 +245,10 @@ func (v *Verifier) comparePositionsInLog(ctx context.Context, groups []*group) e
 		}
 	}
 
-	return parallel.Each(ctx, manyGroups, joined, func(ctx context.Context, s *stretch) error {
-		err := v.compareStretch(ctx, s.groups, cuts[s.start].after, cuts[s.end].before, categoryOf)
+	return parallel.Each(ctx, maxParallelGroups, joined, func(ctx context.Context, s *logRange) error {
+		err := v.compareRange(ctx, s.groups, points[s.start].after, points[s.end].before, categoryOf)
 		for _, g := range s.groups {
-			if g.repeated != "" && g.places[target].position.Commit <= own {
+			if g.repeated != "" && g.resume[target].position.Commit <= own {
 				g.repeated = ""
 				v.notes.Add("groups will receive some events again, because they start before events that exist only on the target", g.String())
 			}
@@ -257,9 +257,9 @@ func (v *Verifier) comparePositionsInLog(ctx context.Context, groups []*group) e
 	})
 }
 
-// compareStretch reads both logs from first to last, and records for each group an event that the target would skip or
+// compareRange reads both logs from first to last, and records for each group an event that the target would skip or
 // repeat.
-func (v *Verifier) compareStretch(ctx context.Context, groups []*group, first, last [2]eventstore.Position, categoryOf func(string) string) error {
+func (v *Verifier) compareRange(ctx context.Context, groups []*group, first, last [2]eventstore.Position, categoryOf func(string) string) error {
 	read := func(d *side, f func(event, *eventstore.ResolvedEvent)) error {
 		c := d.open(eventstore.AllStreams, eventstore.AtPosition(first[d.index]), v.Select.Filter())
 		c.upTo = last[d.index]
@@ -271,7 +271,7 @@ func (v *Verifier) compareStretch(ctx context.Context, groups []*group, first, l
 		})
 	}
 
-	slices.SortFunc(groups, func(a, b *group) int { return a.places[source].position.Compare(b.places[source].position) })
+	slices.SortFunc(groups, func(a, b *group) int { return a.resume[source].position.Compare(b.resume[source].position) })
 
 	// First, read the source to learn which groups have yet to handle each event. A step says that a stream's events
 	// from number on are unhandled by the first few sorted groups, and groups is how many.
@@ -281,7 +281,7 @@ func (v *Verifier) compareStretch(ctx context.Context, groups []*group, first, l
 	}
 	steps, passed := make(map[*stream][]step), 0
 	err := read(v.from, func(e event, r *eventstore.ResolvedEvent) {
-		for passed < len(groups) && groups[passed].places[source].position.Compare(r.Position) <= 0 {
+		for passed < len(groups) && groups[passed].resume[source].position.Compare(r.Position) <= 0 {
 			passed++
 		}
 		if list := steps[e.stream]; len(list) == 0 || list[len(list)-1].groups != passed {
@@ -309,7 +309,7 @@ func (v *Verifier) compareStretch(ctx context.Context, groups []*group, first, l
 		}
 
 		for i, g := range groups {
-			switch unhandled, delivered := i < list[at-1].groups, g.places[target].position.Compare(r.Position) <= 0; {
+			switch unhandled, delivered := i < list[at-1].groups, g.resume[target].position.Compare(r.Position) <= 0; {
 			case unhandled && !delivered && g.skipped == "" && gets[i](r.Event):
 				g.skipped = e.String()
 			// Do not report a link as repeated, because projections omit links whose target is missing.
@@ -338,8 +338,8 @@ func (g *group) filter(categoryOf func(string) string) func(*eventstore.Event) b
 // readCategoryRule returns a function that extracts the category from a stream name, following the configuration of
 // this server's $by_category projection.
 func (d *side) readCategoryRule(ctx context.Context) (func(stream string) string, error) {
-	e, _, err := d.final(ctx, scope.ProjectionPrefix+"$by_category")
-	if _, err := refused(err); err != nil {
+	e, _, err := d.readLast(ctx, scope.ProjectionPrefix+"$by_category")
+	if _, err := rejectionProblem(err); err != nil {
 		return nil, err
 	}
 

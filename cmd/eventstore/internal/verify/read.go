@@ -10,9 +10,9 @@ import (
 	"github.com/goeventstore/eventstore"
 )
 
-// patience is the timeout of one read. The client retries until it expires, so a verification can survive a server
+// readTimeout is the timeout of one read. The client retries until it expires, so a verification can survive a server
 // restart.
-const patience = time.Minute
+const readTimeout = time.Minute
 
 // readOptions returns the options for our reads. They go to the leader, because a follower may lack the latest events.
 func readOptions(more ...eventstore.ReadOption) []eventstore.ReadOption {
@@ -106,7 +106,7 @@ func (c *cursor) skipTo(number int64) {
 }
 
 func (c *cursor) fetch(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithTimeout(ctx, readTimeout)
 	defer cancel()
 
 	var page eventstore.Page
@@ -151,24 +151,24 @@ func (c *cursor) each(ctx context.Context, f func(*eventstore.ResolvedEvent) err
 	}
 }
 
-// first returns the first readable event of a stream, starting at a checkpoint, or nil if there is none. It also
+// readFirst returns the first readable event of a stream, starting at a checkpoint, or nil if there is none. It also
 // returns the stream's last event number, or -1 if the server does not report it.
-func (d *side) first(ctx context.Context, stream string, from eventstore.Checkpoint, opts ...eventstore.ReadOption) (*eventstore.ResolvedEvent, int64, error) {
+func (d *side) readFirst(ctx context.Context, stream string, from eventstore.Checkpoint, opts ...eventstore.ReadOption) (*eventstore.ResolvedEvent, int64, error) {
 	c := d.open(stream, from, opts...)
 	c.single = true
 	e, err := c.head(ctx)
 	return e, c.last, err
 }
 
-// final returns the last readable event of a stream, or nil if there is none. It also returns the stream's last event
-// number, or -1 if the server does not report it.
-func (d *side) final(ctx context.Context, stream string) (*eventstore.ResolvedEvent, int64, error) {
-	return d.first(ctx, stream, eventstore.End, eventstore.Backward())
+// readLast returns the last readable event of a stream, or nil if there is none. It also returns the stream's last
+// event number, or -1 if the server does not report it.
+func (d *side) readLast(ctx context.Context, stream string) (*eventstore.ResolvedEvent, int64, error) {
+	return d.readFirst(ctx, stream, eventstore.End, eventstore.Backward())
 }
 
-// shows reports whether the event with the given number can be read from a stream on this server.
-func (d *side) shows(ctx context.Context, stream string, number int64) (bool, error) {
-	e, _, err := d.first(ctx, stream, eventstore.At(number))
+// isReadable reports whether the event with the given number can be read from a stream on this server.
+func (d *side) isReadable(ctx context.Context, stream string, number int64) (bool, error) {
+	e, _, err := d.readFirst(ctx, stream, eventstore.At(number))
 	return e != nil && e.Event.Number == number, err
 }
 
@@ -181,9 +181,9 @@ type readError struct {
 func (e *readError) Error() string { return fmt.Sprintf("read %v: %v", e.side, e.err) }
 func (e *readError) Unwrap() error { return e.err }
 
-// refused converts a read that the server rejected into a problem for the report, so that the verification can
+// rejectionProblem converts a read that the server rejected into a problem for the report, so that the verification can
 // continue. It returns any other error unchanged.
-func refused(err error) (*problem, error) {
+func rejectionProblem(err error) (*problem, error) {
 	var read *readError
 	var server *eventstore.ServerError
 	switch {
@@ -196,5 +196,5 @@ func refused(err error) (*problem, error) {
 	return nil, err
 }
 
-// manyReads limits how many small reads we send concurrently.
-const manyReads = 256
+// maxSmallReads limits how many small reads we send concurrently.
+const maxSmallReads = 256

@@ -55,9 +55,9 @@ const (
 
 // problem explains why a stream, group or setting failed verification.
 type problem struct {
-	kind kind
-	text string
-	firm bool // report the problem even if the stream is written again, which cannot fix it
+	kind      kind
+	text      string
+	permanent bool // report the problem even if the stream is written again, which cannot fix it
 }
 
 func differs(format string, args ...any) *problem {
@@ -81,7 +81,7 @@ func (v *Verifier) add(r *Report, subject string, p *problem) {
 		r.Different++
 	case p.kind == isBehind:
 		r.Behind++
-	case v.alone:
+	case v.standalone:
 		r.Unreadable++
 	default: // a copy needs fewer permissions than a verification, so a denied read must not fail it
 		v.notes.Add("not verified, because "+p.text, subject)
@@ -97,7 +97,7 @@ func (v *Verifier) add(r *Report, subject string, p *problem) {
 const (
 	noteOnlyTarget = "streams that exist only on the target are left unchanged"
 	noteLater      = "streams have changed in the source since they were copied; stop the writers and rerun the command"
-	noteBlind      = "the user is not allowed to read $all on the target, so the following were not verified: the order of $all, " +
+	noteLogDenied  = "the user is not allowed to read $all on the target, so the following were not verified: the order of $all, " +
 		"the positions of groups on $all and on projection streams, streams that exist only on the target, " +
 		"and other clients' writes to the target during the verification"
 	noteLateDelete = "the deletes of these streams come later in the target's $all than in the source's, as they do in copies made by earlier releases"

@@ -18,11 +18,11 @@ import (
 // stream holds the state of comparing one stream between the two servers.
 type stream struct {
 	name   string
-	in     [2]trace
+	in     [2]logSummary
 	unread int64 // roughly how many bytes of events remain to be compared, summed over both servers
-	// twice holds the event numbers that appear more than once in a log. Before 23.10, a leader failure can leave the
-	// first events of an append in $all but not in the stream. The next append then reuses their numbers.
-	twice map[int64]bool
+	// duplicates holds the event numbers that appear more than once in a log. Before 23.10, a leader failure can leave
+	// the first events of an append in $all but not in the stream. The next append then reuses their numbers.
+	duplicates map[int64]bool
 
 	// first and last bound the event numbers that were readable and equal on both servers at the last comparison. The
 	// range is empty if first > last.
@@ -35,7 +35,7 @@ type stream struct {
 }
 
 func newStream(name string, inSource bool) stream {
-	return stream{name: name, in: [2]trace{{last: -1}, {last: -1}}, last: -1, inSource: inSource}
+	return stream{name: name, in: [2]logSummary{{last: -1}, {last: -1}}, last: -1, inSource: inSource}
 }
 
 // has reports whether the last comparison found this event readable and equal on both servers.
@@ -43,9 +43,9 @@ func (s *stream) has(number int64) bool { return s.first <= number && number <= 
 
 // These constants bound memory use. A page can take up to 4 MiB, so we compare only a few long streams at a time.
 const (
-	eventOverhead = 128
-	longStream    = 256 << 10
-	fewReads      = 8
+	eventOverhead  = 128
+	longStream     = 256 << 10
+	maxLongStreams = 8
 )
 
 // SampleSize is how many short streams a round of a copy reads even though both logs agree on their events, and how
@@ -67,10 +67,10 @@ func (v *Verifier) compareChanged(ctx context.Context) error {
 	var equal, deleted int
 	for _, s := range v.changed {
 		switch {
-		case !v.alone && s.equalInLogs() && (beyondSample(&equal) || s.unread > longStream):
+		case !v.standalone && s.equalInLogs() && (beyondSample(&equal) || s.unread > longStream):
 			v.events.Add(s.in[source].last - s.last)
 			s.first, s.last, s.problem = 0, s.in[source].last, nil
-		case !v.alone && s.deletedInLogs() && beyondSample(&deleted):
+		case !v.standalone && s.deletedInLogs() && beyondSample(&deleted):
 			s.first, s.problem = math.MaxInt64, nil
 		case s.unread > longStream:
 			long = append(long, s)
@@ -82,15 +82,15 @@ func (v *Verifier) compareChanged(ctx context.Context) error {
 	compare := func(ctx context.Context, s *stream) (err error) {
 		s.problem, err = v.compareStream(ctx, s)
 		if err != nil {
-			s.problem, err = refused(err)
+			s.problem, err = rejectionProblem(err)
 		}
-		v.show(startOfStreams, startOfOrder, done.Add(1), int64(len(short)+len(long)))
+		v.updateProgress(startOfStreams, startOfOrder, done.Add(1), int64(len(short)+len(long)))
 		return err
 	}
-	if err := parallel.Each(ctx, manyReads, short, compare); err != nil {
+	if err := parallel.Each(ctx, maxSmallReads, short, compare); err != nil {
 		return err
 	}
-	if err := parallel.Each(ctx, fewReads, long, compare); err != nil {
+	if err := parallel.Each(ctx, maxLongStreams, long, compare); err != nil {
 		return err
 	}
 
@@ -103,12 +103,12 @@ func (v *Verifier) compareChanged(ctx context.Context) error {
 	}
 	v.changed = nil
 
-	if v.alone { // a concurrent copy may have written to the target too
-		if err := v.findLater(ctx, v.to); err != nil {
+	if v.standalone { // a concurrent copy may have written to the target too
+		if err := v.findLaterWrites(ctx, v.to); err != nil {
 			return err
 		}
 	}
-	return v.findLater(ctx, v.from)
+	return v.findLaterWrites(ctx, v.from)
 }
 
 // view reads a stream on one server, for comparison with the other server.
@@ -129,11 +129,11 @@ func (v *Verifier) compareStream(ctx context.Context, s *stream) (*problem, erro
 	defer from.close()
 	defer to.close()
 
-	if v.to.blind {
+	if v.to.logDenied {
 		var err error
 		to.metadata, err = v.to.readMetadata(ctx, s.name)
 		if err != nil {
-			p, err := refused(err)
+			p, err := rejectionProblem(err)
 			if err != nil {
 				return nil, err
 			}
@@ -152,7 +152,7 @@ func (v *Verifier) compareStream(ctx context.Context, s *stream) (*problem, erro
 	}
 
 	inEvents, err := v.compareEvents(ctx, s, from, to)
-	if err != nil || !s.inSource || inEvents != nil && inEvents.firm {
+	if err != nil || !s.inSource || inEvents != nil && inEvents.permanent {
 		return inEvents, err
 	}
 
@@ -212,7 +212,7 @@ func (v *Verifier) compareEvents(ctx context.Context, s *stream, from, to *view)
 			if field := differentField(want, got); field != "" {
 				previous = -2
 				p = differs("event %d has %s on the target", got.Number, field)
-				p.firm = true
+				p.permanent = true
 				return p, nil
 			}
 
@@ -288,7 +288,7 @@ func (v *Verifier) checkHidden(ctx context.Context, s *stream, number int64, p *
 
 	// The event may have expired since we read it from the source, in which case the servers agree.
 	if s.in[source].metadata.rules().MaxAge > 0 {
-		if still, err := v.from.shows(ctx, s.name, number); !still {
+		if still, err := v.from.isReadable(ctx, s.name, number); !still {
 			return nil, err
 		}
 	}
@@ -301,7 +301,7 @@ func (w *view) findLast(ctx context.Context, s *stream) error {
 		return nil
 	}
 
-	e, last, err := w.side.final(ctx, s.name)
+	e, last, err := w.side.readLast(ctx, s.name)
 	w.last = max(w.last, last)
 	if e != nil {
 		w.last = max(w.last, e.Event.Number)

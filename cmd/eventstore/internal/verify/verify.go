@@ -62,8 +62,8 @@ type Verifier struct {
 	order    order
 	events   atomic.Int64 // counts the events that are equal on both servers
 
-	alone      bool                               // we verify on our own (Run), not after a round of a copy (After)
-	remembered atomic.Pointer[map[groupKey]stamp] // the state of the source's groups before the last round
+	standalone bool                                       // true when verifying on our own, not as part of a copy
+	remembered atomic.Pointer[map[groupKey]groupSnapshot] // the state of the source's groups before the last round
 	progress   Progress
 	notes      scope.Notes
 }
@@ -74,9 +74,9 @@ func New(to, from *eventstore.Client, o Options) *Verifier {
 }
 
 const (
-	// settleTime is how long we wait before looking again at a difference that may be temporary. It gives a running
+	// recheckDelay is how long we wait before looking again at a difference that may be temporary. It gives a running
 	// copy time to catch up, and a server time to make an automatic follow-up write.
-	settleTime = 300 * time.Millisecond
+	recheckDelay = 300 * time.Millisecond
 	// maxCatchUps limits how many extra rounds Run makes while a server keeps changing.
 	maxCatchUps = 5
 )
@@ -84,7 +84,7 @@ const (
 // Run compares the current state of both servers, even while writers or a copy are running. If the report has problems,
 // the error is [ErrDiffers], [ErrBehind] or [ErrUnreadable].
 func (v *Verifier) Run(ctx context.Context, progress Progress) (Report, error) {
-	v.alone = true
+	v.standalone = true
 	v.setProgress(progress)
 
 	for catchUps := 0; ; catchUps++ {
@@ -102,12 +102,12 @@ func (v *Verifier) Run(ctx context.Context, progress Progress) (Report, error) {
 			break
 		}
 
-		if err := pause.For(ctx, settleTime); err != nil {
+		if err := pause.For(ctx, recheckDelay); err != nil {
 			return Report{}, err
 		}
 	}
 
-	r, err := v.conclude(ctx, true)
+	r, err := v.finishRound(ctx, true)
 	if err == nil {
 		err = v.checkSelection(&r)
 	}
@@ -131,27 +131,27 @@ func (v *Verifier) After(ctx context.Context, round Round) (Report, error) {
 	if slices.ContainsFunc(v.failed, func(s *stream) bool { return !s.later }) {
 		// After a write to a soft-deleted stream, the source updates the stream's metadata a moment later. Wait for
 		// that update, so that we do not report it as a difference.
-		if err := pause.For(ctx, settleTime); err != nil {
+		if err := pause.For(ctx, recheckDelay); err != nil {
 			return Report{}, err
 		}
-		if err := v.findLater(ctx, v.from); err != nil {
+		if err := v.findLaterWrites(ctx, v.from); err != nil {
 			return Report{}, err
 		}
 	}
 
-	return v.conclude(ctx, round.Last)
+	return v.finishRound(ctx, round.Last)
 }
 
-// conclude finishes a round and returns its report. It compares the order of the logs and, in the last round, also the
-// permissions, the metadata of projection streams, and the groups.
-func (v *Verifier) conclude(ctx context.Context, last bool) (Report, error) {
+// finishRound finishes a round and returns its report. It compares the order of the logs and, in the last round, also
+// the permissions, the metadata of projection streams, and the groups.
+func (v *Verifier) finishRound(ctx context.Context, last bool) (Report, error) {
 	var r Report
 	if err := v.compareOrder(ctx); err != nil {
 		return r, err
 	}
 
 	for _, s := range v.failed {
-		if s.problem.firm || !s.later {
+		if s.problem.permanent || !s.later {
 			v.add(&r, "stream "+quote(s.name), s.problem)
 		}
 	}
@@ -184,7 +184,7 @@ func (v *Verifier) checkEnds(ctx context.Context, r *Report) error {
 
 	for _, s := range v.later {
 		switch {
-		case v.alone:
+		case v.standalone:
 			v.add(r, "stream "+quote(s.name), behind("it is still being written"))
 		case v.Stopped:
 			v.add(r, "stream "+quote(s.name), behind("it changed in the source after the last round, so the writers were not stopped"))
@@ -242,7 +242,7 @@ func (v *Verifier) setProgress(p Progress) {
 	v.progress.Total.Store(endOfRound)
 }
 
-// show updates the progress bar. It maps done out of total onto the current step's range, from start to end.
-func (v *Verifier) show(start, end, done, total int64) {
+// updateProgress updates the progress bar. It maps done out of total onto the current step's range, from start to end.
+func (v *Verifier) updateProgress(start, end, done, total int64) {
 	v.progress.Done.Store(start + (end-start)*min(done, total)/max(total, 1))
 }
