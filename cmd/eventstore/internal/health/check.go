@@ -117,7 +117,8 @@ func (k *check) run(ctx context.Context) {
 	var projections []admin.Projection
 	var isListed bool
 	defer func() {
-		if parts.Wait(); isListed {
+		parts.Wait()
+		if isListed {
 			k.checkSources()
 		}
 		if ctx.Err() != nil {
@@ -203,7 +204,8 @@ func (k *check) addUnknown(what string, item *Item, err error) {
 
 func listOf(names []string) string {
 	const shown = 3
-	if slices.Sort(names); len(names) > shown {
+	slices.Sort(names)
+	if len(names) > shown {
 		return fmt.Sprintf("%s and %d more", strings.Join(names[:shown], ", "), len(names)-shown)
 	}
 	return strings.Join(names, ", ")
@@ -237,7 +239,8 @@ func (k *check) count(ctx context.Context, q backlog.Query) (backlog.Backlog, er
 	if k.Client == nil {
 		return backlog.Backlog{}, errNoClient
 	}
-	q.Until, q.Options = time.Now().Add(min(scanTimeout, scanBudget-time.Since(k.startedAt))), []eventstore.ReadOption{eventstore.Options(k.CallOptions...)}
+	q.Until = time.Now().Add(min(scanTimeout, scanBudget-time.Since(k.startedAt)))
+	q.Options = []eventstore.ReadOption{eventstore.Options(k.CallOptions...)}
 	return backlog.Count(ctx, k.Client, q)
 }
 

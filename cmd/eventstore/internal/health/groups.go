@@ -104,7 +104,8 @@ func groupSample(g *admin.Group) sample {
 		s.LagAtMost = &most
 	}
 
-	s.deliveries, s.perCheckpoint = g.Processed, math.MaxInt64
+	s.deliveries = g.Processed
+	s.perCheckpoint = math.MaxInt64
 	if c := &g.Settings; g.Filter == "" { // with a filter, the checkpoint moves even if no consumer works
 		s.counters["checkpoint"] = counterOf(g.Checkpoint)
 		switch {
@@ -116,7 +117,8 @@ func groupSample(g *admin.Group) sample {
 	}
 
 	if strings.Contains(g.Status, "Live") && g.Stream != eventstore.AllStreams && !s.LagIsLowerBound {
-		s.counters["finished"], s.perCheckpoint = g.LastKnown-lag, 0
+		s.counters["finished"] = g.LastKnown - lag
+		s.perCheckpoint = 0
 	}
 	return s
 }

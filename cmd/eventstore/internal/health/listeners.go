@@ -129,18 +129,28 @@ func (k *check) load(ctx context.Context, l *storedListener) {
 // read reloads l from its stream. If that fails, l is unchanged.
 func (k *check) read(ctx context.Context, l *storedListener) error {
 	own, err := k.readStream(ctx, l.stream)
+	if err != nil {
+		return err
+	}
+
 	// A generation of a feed has no lease of its own, so use the lease in the feed's stream.
-	if m := generationStream.FindStringSubmatch(l.stream); m != nil && err == nil && !own.written.IsZero() && !own.usesLease {
-		var feed storedListener
-		if feed, err = k.readStream(ctx, m[1]); feed.usesLease && feed.Checkpoint == nil {
-			own.feed, own.usesLease, own.written, own.Lease, own.Owner, own.TTL = m[1], true, feed.written, feed.Lease, feed.Owner, feed.TTL
+	if m := generationStream.FindStringSubmatch(l.stream); m != nil && !own.written.IsZero() && !own.usesLease {
+		feed, err := k.readStream(ctx, m[1])
+		if err != nil {
+			return err
+		}
+		if feed.usesLease && feed.Checkpoint == nil {
+			own.feed = m[1]
+			own.usesLease = true
+			own.written = feed.written
+			own.Lease = feed.Lease
+			own.Owner = feed.Owner
+			own.TTL = feed.TTL
 		}
 	}
 
-	if err == nil {
-		*l = own
-	}
-	return err
+	*l = own
+	return nil
 }
 
 // readStream returns the latest listener record in a stream. Its written time is zero if there is no listener to show.
@@ -225,7 +235,9 @@ func (k *check) checkListener(ctx context.Context, first storedListener) Listene
 
 	// Our count includes events that the listener's Pick function would skip, so do not show it as the lag.
 	if d := l.Listener; d != nil && d.Picks && r.mayHaveBacklog() {
-		r.Lag, r.LagIsLowerBound, r.OldestWaiting = nil, false, time.Time{}
+		r.Lag = nil
+		r.LagIsLowerBound = false
+		r.OldestWaiting = time.Time{}
 		k.addUnknown("The lag", &r.Item, errors.New("only the listener knows which events its Pick function selects"))
 	}
 	return r
@@ -240,7 +252,9 @@ func (k *check) listenerSample(ctx context.Context, l *storedListener) sample {
 		return s
 	}
 
-	s.Name, s.Stream, s.progressed = d.Name, d.Stream, d.Advanced
+	s.Name = d.Name
+	s.Stream = d.Stream
+	s.progressed = d.Advanced
 	s.counters = map[string]int64{"position": counterOf(l.Reached())}
 
 	isRunning := l.isReport() || l.hasValidLease()

@@ -83,7 +83,9 @@ func (k *check) members(ctx context.Context, a *admin.Admin) ([]admin.Member, er
 
 	var major, minor int
 	_, _ = fmt.Sscanf(info.Version, "%d.%d", &major, &minor) // a version that we cannot parse is treated as old
-	if major > 21 || major == 21 && minor >= 2 || info.State != "" && !gossipdoc.IsLeader(info.State) {
+	isRecent := major > 21 || major == 21 && minor >= 2
+	isNotLeader := info.State != "" && !gossipdoc.IsLeader(info.State)
+	if isRecent || isNotLeader {
 		gossip, err := a.Gossip(ctx)
 		return gossip.Members, err
 	}
@@ -96,8 +98,8 @@ func (k *check) members(ctx context.Context, a *admin.Admin) ([]admin.Member, er
 	defer cancel()
 	gossip, err := a.Gossip(short)
 	var status *admin.StatusError
-	if err != nil && ctx.Err() == nil &&
-		(short.Err() != nil || errors.Is(err, eventstore.ErrTimeout) || errors.As(err, &status) && status.Status == http.StatusRequestTimeout) {
+	isHTTPTimeout := errors.As(err, &status) && status.Status == http.StatusRequestTimeout
+	if err != nil && ctx.Err() == nil && (short.Err() != nil || errors.Is(err, eventstore.ErrTimeout) || isHTTPTimeout) {
 		k.noGossip = time.Now()
 		return nil, nil
 	}

@@ -77,7 +77,9 @@ func (h *history) add(s *sample) progressState {
 	key, now := consumerKey{s.Kind, s.Stream, s.Name, s.CheckpointStream}, time.Now()
 	t, isKnown := h.consumers[key]
 	if !isKnown {
-		t.first, t.deliveries, t.baseline = now, s.deliveries, s.deliveries
+		t.first = now
+		t.deliveries = s.deliveries
+		t.baseline = s.deliveries
 	}
 
 	hasGrown := !s.mayHaveBacklog()
@@ -97,7 +99,9 @@ func (h *history) add(s *sample) progressState {
 		t.progressed = s.progressed
 	}
 
-	t.counters, t.deliveries, t.last = s.counters, s.deliveries, now
+	t.counters = s.counters
+	t.deliveries = s.deliveries
+	t.last = now
 	if h.consumers == nil {
 		h.consumers = map[consumerKey]progressState{}
 	}
@@ -121,12 +125,16 @@ func (k *check) watch(ctx context.Context, s *sample, refresh func() bool) pace 
 			return catchesUp
 		case left <= 0 && (hasAge || s.Lag != nil && *s.Lag > 0 && time.Since(t.first) >= limit):
 			return stalls
-		case left <= 0, pause.For(ctx, min(wait, left)) != nil:
+		case left <= 0:
 			return isUnclear
 		}
 
+		if pause.For(ctx, min(wait, left)) != nil {
+			return isUnclear
+		}
 		var ok bool
-		if k.withSlot(func() { ok = refresh() }); !ok {
+		k.withSlot(func() { ok = refresh() })
+		if !ok {
 			return isUnclear
 		}
 	}

@@ -74,8 +74,14 @@ func locationOf(r eventstore.ResolvedEvent) string {
 func show(r eventstore.ResolvedEvent) shownEvent {
 	e, original := eventOf(r), r.Original()
 	shown := shownEvent{
-		eventRef: refOf(e), At: locationOf(r), ID: e.ID.String(), Type: truncate(e.Type, maxName), Created: e.Created,
-		Data: newPreview(e.Data), Metadata: newPreview(e.Metadata), Correlation: correlationOf(e),
+		eventRef:    refOf(e),
+		At:          locationOf(r),
+		ID:          e.ID.String(),
+		Type:        truncate(e.Type, maxName),
+		Created:     e.Created,
+		Data:        newPreview(e.Data),
+		Metadata:    newPreview(e.Metadata),
+		Correlation: correlationOf(e),
 	}
 
 	if e != original {

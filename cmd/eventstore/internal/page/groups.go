@@ -47,8 +47,16 @@ type shownConsumer struct {
 
 func showGroup(g *admin.Group) shownGroup {
 	shown := shownGroup{
-		Stream: g.Stream, Name: g.Name, Status: g.Status, Lag: g.Lag(), LagIsLowerBound: g.LagIsLowerBound(), OldestWaiting: g.OldestWaiting,
-		Filter: truncate(g.Filter, maxName), Processed: g.Processed, Consumers: g.Connections, ParkedStream: admin.ParkedStream(g.Stream, g.Name),
+		Stream:          g.Stream,
+		Name:            g.Name,
+		Status:          g.Status,
+		Lag:             g.Lag(),
+		LagIsLowerBound: g.LagIsLowerBound(),
+		OldestWaiting:   g.OldestWaiting,
+		Filter:          truncate(g.Filter, maxName),
+		Processed:       g.Processed,
+		Consumers:       g.Connections,
+		ParkedStream:    admin.ParkedStream(g.Stream, g.Name),
 	}
 
 	if most, ok := g.LagAtMost(); ok && shown.LagIsLowerBound {

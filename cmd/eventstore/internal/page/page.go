@@ -140,29 +140,32 @@ func (h *handler) call(w http.ResponseWriter, r *http.Request, serve func(contex
 	defer cancel()
 
 	q := &request{Request: r, form: r.Form, header: w.Header()}
-	var result any
 	var err error
-	if q.session, err = h.sessions.find(r); err == nil {
-		for _, slots := range h.slotsOf(q) {
-			select {
-			case slots <- struct{}{}:
-				defer func() { <-slots }() //nolint:gocritic // the reply is in memory until it is written
-			case <-ctx.Done():
-				http.Error(w, "the web UI is busy: retry in a moment", http.StatusServiceUnavailable)
-				return
-			}
-		}
-		q.client, err = h.cfg.Client(ctx)
-	}
-	if err == nil {
-		result, err = serve(ctx, q)
+	q.session, err = h.sessions.find(r)
+	if err != nil {
+		h.writeError(w, r, err)
+		return
 	}
 
-	if errors.Is(err, eventstore.ErrNotAuthenticated) { // the password has changed, or the user is disabled
-		h.sessions.remove(r)
+	for _, slots := range h.slotsOf(q) {
+		select {
+		case slots <- struct{}{}:
+			defer func() { <-slots }() //nolint:gocritic // the reply is in memory until it is written
+		case <-ctx.Done():
+			http.Error(w, "the web UI is busy: retry in a moment", http.StatusServiceUnavailable)
+			return
+		}
 	}
+
+	q.client, err = h.cfg.Client(ctx)
 	if err != nil {
-		result = newProblem(err)
+		h.writeError(w, r, err)
+		return
+	}
+	result, err := serve(ctx, q)
+	if err != nil {
+		h.writeError(w, r, err)
+		return
 	}
 
 	if data, ok := result.([]byte); ok {
@@ -172,6 +175,13 @@ func (h *handler) call(w http.ResponseWriter, r *http.Request, serve func(contex
 		return
 	}
 	writeJSON(w, result)
+}
+
+func (h *handler) writeError(w http.ResponseWriter, r *http.Request, err error) {
+	if errors.Is(err, eventstore.ErrNotAuthenticated) { // the password has changed, or the user is disabled
+		h.sessions.remove(r)
+	}
+	writeJSON(w, newProblem(err))
 }
 
 // slotsOf returns the semaphores that a request must acquire. Anonymous reads have an extra, lower limit, so that they

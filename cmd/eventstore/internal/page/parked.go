@@ -90,10 +90,10 @@ func (h *handler) replay(ctx context.Context, q *request) (any, error) {
 	} else {
 		s.Count, err = a.ParkedCount(ctx, stream, name)
 	}
-	if err == nil {
-		err = q.checkConfirmedCount(s.Count, "replayed")
-	}
 	if err != nil {
+		return nil, err
+	}
+	if err := q.checkConfirmedCount(s.Count, "replayed"); err != nil {
 		return nil, err
 	}
 
@@ -120,10 +120,10 @@ func (h *handler) discard(ctx context.Context, q *request) (any, error) {
 	}
 
 	s, err := q.selectParked(ctx)
-	if err == nil {
-		err = q.checkConfirmedCount(s.Count, "discarded")
+	if err != nil {
+		return struct{}{}, err
 	}
-	if err != nil || s.Count == 0 {
+	if err := q.checkConfirmedCount(s.Count, "discarded"); err != nil || s.Count == 0 {
 		return struct{}{}, err
 	}
 	return struct{}{}, a.DiscardParkedUpTo(ctx, q.form.Get("stream"), q.form.Get("name"), s.Last+1)

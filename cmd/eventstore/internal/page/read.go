@@ -63,7 +63,9 @@ func (s *scan) run(ctx context.Context, q *request, visit func(eventstore.Resolv
 			}
 		}
 
-		s.next, s.end, total = page.Next, page.End, total+read
+		s.next = page.Next
+		s.end = page.End
+		total += read
 		size = page.NextCount
 	}
 	return nil
@@ -148,12 +150,15 @@ func events(ctx context.Context, q *request) (any, error) {
 		if s.count == 1 {
 			list.Head = r.Checkpoint().String()
 		}
-		if list.Reached = r.Original().Created; selects(r.Original()) {
+		list.Reached = r.Original().Created
+		if selects(r.Original()) {
 			list.Events = append(list.Events, show(r))
 		}
 		return len(list.Events) < pageEvents
 	})
-	list.Next, list.End, list.Searched = s.next.String(), s.end, s.count
+	list.Next = s.next.String()
+	list.End = s.end
+	list.Searched = s.count
 	return list, err
 }
 

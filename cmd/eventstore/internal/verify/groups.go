@@ -121,19 +121,23 @@ func (v *Verifier) RememberGroups(ctx context.Context) {
 	}
 
 	groups, err := v.readGroups(ctx, v.from)
+	if err != nil {
+		return
+	}
 	snapshots := make([]groupSnapshot, len(groups))
-	err = cmp.Or(err, parallel.Range(ctx, maxSmallReads, len(groups), func(ctx context.Context, i int) (err error) {
+	err = parallel.Range(ctx, maxSmallReads, len(groups), func(ctx context.Context, i int) (err error) {
 		snapshots[i], err = v.from.readSnapshot(ctx, &groups[i])
 		return err
-	}))
-
-	if err == nil {
-		byKey := make(map[groupKey]groupSnapshot, len(groups))
-		for i := range groups {
-			byKey[keyOf(&groups[i])] = snapshots[i]
-		}
-		v.remembered.Store(&byKey)
+	})
+	if err != nil {
+		return
 	}
+
+	byKey := make(map[groupKey]groupSnapshot, len(groups))
+	for i := range groups {
+		byKey[keyOf(&groups[i])] = snapshots[i]
+	}
+	v.remembered.Store(&byKey)
 }
 
 // group holds the state and the result of comparing one of the source's groups with its copy.
@@ -167,7 +171,9 @@ func (v *Verifier) compareGroups(ctx context.Context, r *Report) error {
 	groups, byKey := make([]*group, r.Groups), make(map[groupKey]*group)
 	for i := range groups {
 		g := &group{groupKey: keyOf(&stored[source][i])}
-		g.in[source], groups[i], byKey[g.groupKey] = &stored[source][i], g, g
+		g.in[source] = &stored[source][i]
+		groups[i] = g
+		byKey[g.groupKey] = g
 	}
 	for i := range stored[target] {
 		key := keyOf(&stored[target][i])
@@ -187,16 +193,19 @@ func (v *Verifier) compareGroups(ctx context.Context, r *Report) error {
 		}
 		return err
 	})
-	if err == nil {
-		err = v.comparePositionsInLog(ctx, groups)
+	if err != nil {
+		return err
+	}
+	if err := v.comparePositionsInLog(ctx, groups); err != nil {
+		return err
 	}
 
 	for _, g := range groups {
-		if err == nil {
-			err = v.addGroup(ctx, r, g)
+		if err := v.addGroup(ctx, r, g); err != nil {
+			return err
 		}
 	}
-	return err
+	return nil
 }
 
 // maxParallelGroups limits how many groups we compare concurrently.

@@ -39,7 +39,9 @@ func newSide(index int, client *eventstore.Client) *side {
 }
 
 func (d *side) reset() {
-	d.read, d.projected, d.creations = beforeLog, make(map[string]*metadata), make(map[string]*creations)
+	d.read = beforeLog
+	d.projected = make(map[string]*metadata)
+	d.creations = make(map[string]*creations)
 }
 
 func (d *side) String() string { return [...]string{"the source", "the target"}[d.index] }
@@ -132,7 +134,9 @@ func (v *Verifier) readLogs(ctx context.Context, upTo *eventstore.Position) erro
 func (v *Verifier) startOver() {
 	v.from.reset()
 	v.to.reset()
-	v.order, v.changed, v.failed = newOrder(), nil, nil
+	v.order = newOrder()
+	v.changed = nil
+	v.failed = nil
 	v.events.Store(0)
 	for _, s := range v.streams {
 		*s = newStream(s.name, s.inSource)
@@ -155,7 +159,8 @@ func (v *Verifier) readLog(ctx context.Context, d *side, upTo eventstore.Positio
 			v.markChanged(s)
 			s.record(d.index, r, isMetadata)
 			if d.index == source {
-				s.inSource, v.newest = true, s
+				s.inSource = true
+				v.newest = s
 				v.progress.Events.Add(1)
 			}
 		case isMetadata && scope.KindOf(name).Treatment == scope.Projected && v.Select.HasGroupsOf(name):
@@ -174,14 +179,16 @@ func (v *Verifier) selected(name string) *stream {
 	if s == nil && v.Select.Has(name) {
 		entry := newStream(strings.Clone(name), false)
 		s = &entry
-		v.byName[s.name], v.streams = s, append(v.streams, s)
+		v.byName[s.name] = s
+		v.streams = append(v.streams, s)
 	}
 	return s
 }
 
 func (v *Verifier) markChanged(s *stream) {
 	if !s.changed {
-		s.changed, v.changed = true, append(v.changed, s)
+		s.changed = true
+		v.changed = append(v.changed, s)
 	}
 }
 
@@ -205,8 +212,11 @@ func (s *stream) record(index int, r *eventstore.ResolvedEvent, isMetadata bool)
 		}
 		s.duplicates[e.Number] = true
 	default:
-		t.last, t.deleted, t.written = e.Number, 0, r.Position.Commit
-		t.count, t.sum = t.count+1, t.sum+hash(e)
+		t.last = e.Number
+		t.deleted = 0
+		t.written = r.Position.Commit
+		t.count++
+		t.sum += hash(e)
 		s.unread += int64(len(e.Data) + len(e.Metadata) + eventOverhead)
 	}
 }
@@ -264,7 +274,8 @@ func (v *Verifier) findLaterWrites(ctx context.Context, d *side) error {
 
 	return d.openLog(d.read, end.Position, v.Select.Filter()).each(ctx, func(r *eventstore.ResolvedEvent) error {
 		if s := v.selected(strings.TrimPrefix(r.Event.Stream, streammeta.Prefix)); s != nil && !s.later {
-			s.later, v.later = true, append(v.later, s)
+			s.later = true
+			v.later = append(v.later, s)
 		}
 		return nil
 	})

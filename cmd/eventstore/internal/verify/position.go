@@ -224,7 +224,8 @@ func (v *Verifier) comparePositionsInLog(ctx context.Context, groups []*group) e
 	var joined []*logRange
 	for _, s := range all {
 		if n := len(joined); n > 0 && s.start < joined[n-1].end {
-			joined[n-1].end, joined[n-1].groups = max(joined[n-1].end, s.end), append(joined[n-1].groups, s.groups...)
+			joined[n-1].end = max(joined[n-1].end, s.end)
+			joined[n-1].groups = append(joined[n-1].groups, s.groups...)
 		} else {
 			joined = append(joined, s)
 		}

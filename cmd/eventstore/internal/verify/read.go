@@ -122,13 +122,17 @@ func (c *cursor) fetch(ctx context.Context) error {
 
 	switch {
 	case errors.Is(err, eventstore.ErrStreamNotFound):
-		c.presence, c.ended, c.last = notFound, true, max(c.last, page.Last)
+		c.presence = notFound
+		c.ended = true
+		c.last = max(c.last, page.Last)
 	case errors.Is(err, eventstore.ErrStreamDeleted):
 		c.presence, c.ended = hardDeleted, true
 	case err != nil:
 		return &readError{c.side, err}
 	default:
-		c.events, c.from, c.last = page.Events, page.Next, max(c.last, page.Last)
+		c.events = page.Events
+		c.from = page.Next
+		c.last = max(c.last, page.Last)
 		c.single = c.single && len(page.Events) == 0
 		next, inLog := page.Next.Position()
 		c.ended = page.End || inLog && next.Compare(c.upTo) > 0

@@ -69,7 +69,9 @@ func (v *Verifier) compareChanged(ctx context.Context) error {
 		switch {
 		case !v.standalone && s.equalInLogs() && (beyondSample(&equal) || s.unread > longStream):
 			v.events.Add(s.in[source].last - s.last)
-			s.first, s.last, s.problem = 0, s.in[source].last, nil
+			s.first = 0
+			s.last = s.in[source].last
+			s.problem = nil
 		case !v.standalone && s.deletedInLogs() && beyondSample(&deleted):
 			s.first, s.problem = math.MaxInt64, nil
 		case s.unread > longStream:
@@ -297,7 +299,9 @@ func (v *Verifier) checkHidden(ctx context.Context, s *stream, number int64, p *
 
 // findLast determines the stream's last event number, if the comparison stopped early or found no readable event.
 func (w *view) findLast(ctx context.Context, s *stream) error {
-	if w.presence == hardDeleted || w.last >= 0 && w.ended && len(w.events) == 0 || w.presence == notFound && !w.metadata.softDeleted() {
+	isReadToEnd := w.last >= 0 && w.ended && len(w.events) == 0
+	neverExisted := w.presence == notFound && !w.metadata.softDeleted()
+	if w.presence == hardDeleted || isReadToEnd || neverExisted {
 		return nil
 	}
 

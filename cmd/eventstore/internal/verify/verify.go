@@ -108,10 +108,10 @@ func (v *Verifier) Run(ctx context.Context, progress Progress) (Report, error) {
 	}
 
 	r, err := v.finishRound(ctx, true)
-	if err == nil {
-		err = v.checkSelection(&r)
+	if err != nil {
+		return r, err
 	}
-	return r, err
+	return r, v.checkSelection(&r)
 }
 
 // After compares what has changed on either server since the previous call. It returns the same errors as
