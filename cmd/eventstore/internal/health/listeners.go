@@ -30,7 +30,7 @@ type storedListener struct {
 	checkpoints.Record
 
 	stream    string
-	written   time.Time // when the record was written; for a generation of a feed, when the feed's lease was
+	written   time.Time // when the record was written; a generation of a feed uses the time of the feed's lease
 	usesLease bool      // the listener acquires a lease when it runs
 	feed      string    // for a generation of a feed, the stream that stores the feed's lease
 }
@@ -259,7 +259,8 @@ func (k *check) listenerSample(ctx context.Context, l *storedListener) sample {
 
 	isRunning := l.isReport() || l.hasValidLease()
 	isCaughtUp := d.State == checkpoints.CaughtUp && isRunning && l.feed == ""
-	// A listener reports lag and problems at once, but progress only periodically, so trust a recent healthy report.
+	// A listener that writes status reports sends one at once when it lags or has a problem, but reports its progress
+	// only periodically. So trust a recent healthy report.
 	isRecentlyHealthy := l.isReport() && d.Problem == "" && time.Since(l.written) < maxReportDelay
 	// Only the listener knows which events its Pick function selects, so trust the state it wrote with a valid lease.
 	isConfirmedByLease := d.Picks && l.hasValidLease()

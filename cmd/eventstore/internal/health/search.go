@@ -188,7 +188,7 @@ func (k *check) siblings(ctx context.Context) (streams []string) {
 	for _, category := range categories {
 		var list []string
 		s := span{stream: "$category-" + category, from: eventstore.End, size: maxStreams}
-		// Ignore a category with more than one page of streams, because it is unlikely to contain checkpoints. Ignore
+		// Ignore a category with more than maxStreams streams, because it is unlikely to contain checkpoints. Ignore
 		// errors too: the report already says that the search is incomplete.
 		if isDone, _ := k.readSpan(ctx, &s, func(stream string) { list = append(list, stream) }); isDone {
 			streams = append(streams, list...)

@@ -143,7 +143,7 @@ func runeStart[T string | []byte](text T, limit int) int {
 	return n
 }
 
-// truncate truncates text to at most limit bytes, and appends an ellipsis if it has removed any. The result is always a
+// truncate shortens text to at most limit bytes, and appends an ellipsis if it has removed any. The result is always a
 // copy, because a substring could keep a whole page of events in memory.
 func truncate(text string, limit int) string {
 	if n := runeStart(text, limit); n < len(text) {

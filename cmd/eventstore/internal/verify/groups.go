@@ -279,8 +279,8 @@ func (v *Verifier) addGroup(ctx context.Context, r *Report, g *group) error {
 		return nil
 	}
 
-	// A copy does not overwrite a group that already has a checkpoint on the target, so its position may differ. A
-	// filtered group can get such a checkpoint even without a consumer.
+	// A copy does not move a group that is in use on the target, so its position may differ. The checkpoint of a
+	// filtered group moves even without a consumer.
 	if g.problem == nil && g.resume[target].stored && (!v.standalone || harmless && g.in[target].Filter != nil) {
 		v.notes.Add(noteGroupRuns, g.String())
 		return nil

@@ -53,7 +53,7 @@ type logSummary struct {
 	deleted  int64     // the commit position of the delete, or 0 if the stream is not deleted
 	hard     bool      // the stream is hard-deleted rather than soft-deleted
 	written  int64     // the commit position of the stream's last event
-	count    int64     // how many events of the stream are in the log
+	count    int64     // how many events of the stream are in the log, not counting duplicates
 	sum      uint64    // the sum of the events' hashes, for comparing the two logs cheaply
 }
 

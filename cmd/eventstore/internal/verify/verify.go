@@ -142,8 +142,8 @@ func (v *Verifier) After(ctx context.Context, round Round) (Report, error) {
 	return v.finishRound(ctx, round.Last)
 }
 
-// finishRound finishes a round and returns its report. It compares the order of the logs and, in the last round, also
-// the permissions, the metadata of projection streams, and the groups.
+// finishRound compares the order of the logs and returns the round's report. In the last round, it also compares the
+// permissions, the metadata of projection streams, and the groups.
 func (v *Verifier) finishRound(ctx context.Context, last bool) (Report, error) {
 	var r Report
 	if err := v.compareOrder(ctx); err != nil {
@@ -225,7 +225,7 @@ func (v *Verifier) checkSelection(r *Report) error {
 	return nil
 }
 
-// These constants divide the progress bar among the steps of a round. Each is the value at which a step starts.
+// These constants divide the progress bar among the steps of a round. Each step ends where the next starts.
 const (
 	startOfSource  = 0
 	startOfTarget  = 2_000
