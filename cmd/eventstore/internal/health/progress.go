@@ -118,12 +118,13 @@ func (k *check) watch(ctx context.Context, s *sample, refresh func() bool) pace 
 		hasAge := !s.OldestWaiting.IsZero()
 		left := min(watchTime, limit) - time.Since(t.first)
 		hasProgress := time.Since(t.progressed) < limit || left <= 0 && time.Since(t.delivered) < limit
+		hasLaggedForLimit := s.Lag != nil && *s.Lag > 0 && time.Since(t.first) >= limit
 		switch {
 		case !s.mayHaveBacklog(), hasAge && time.Since(s.OldestWaiting) < limit, hasProgress && !hasAge:
 			return keepsUp
 		case hasProgress:
 			return catchesUp
-		case left <= 0 && (hasAge || s.Lag != nil && *s.Lag > 0 && time.Since(t.first) >= limit):
+		case left <= 0 && (hasAge || hasLaggedForLimit):
 			return stalls
 		case left <= 0:
 			return isUnclear

@@ -179,7 +179,11 @@ func sourcesOf(position string) ([]backlog.Query, error) {
 		q.Where = eventstore.EventTypePrefix(names...)
 	}
 	q.Keep = func(e *eventstore.Event) bool { // from 20.6 on, projections skip invalid JSON, so we do not count it
-		return !index.IsLeftOut(e.Stream, e.Type) && (len(names) == 0 || slices.Contains(names, e.Type)) && (!e.JSON || json.Valid(e.Data))
+		hasHandler := len(names) == 0 || slices.Contains(names, e.Type)
+		if index.IsLeftOut(e.Stream, e.Type) || !hasHandler {
+			return false
+		}
+		return !e.JSON || json.Valid(e.Data)
 	}
 	return []backlog.Query{q}, nil
 }

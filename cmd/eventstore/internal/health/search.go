@@ -72,11 +72,14 @@ func (k *check) findListeners(ctx context.Context, projections []admin.Projectio
 func (k *check) planSearch(ctx context.Context, projections []admin.Projection) error {
 	s := &k.search
 	last, err := k.Client.ReadEvent(ctx, eventstore.AllStreams, eventstore.End, k.readOptions()...)
-	if errors.Is(err, eventstore.ErrEventNotFound) || err == nil && last.Position == s.head && s.streams != nil {
+	if errors.Is(err, eventstore.ErrEventNotFound) {
 		return nil
 	}
 	if err != nil {
 		return err
+	}
+	if last.Position == s.head && s.streams != nil {
+		return nil
 	}
 
 	if s.streams == nil {

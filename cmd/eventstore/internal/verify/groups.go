@@ -281,7 +281,8 @@ func (v *Verifier) addGroup(ctx context.Context, r *Report, g *group) error {
 
 	// A copy does not move a group that is in use on the target, so its position may differ. The checkpoint of a
 	// filtered group moves even without a consumer.
-	if g.problem == nil && g.resume[target].stored && (!v.standalone || harmless && g.in[target].Filter != nil) {
+	isFilteredRepeat := harmless && g.in[target].Filter != nil
+	if g.problem == nil && g.resume[target].stored && (!v.standalone || isFilteredRepeat) {
 		v.notes.Add(noteGroupRuns, g.String())
 		return nil
 	}
@@ -293,8 +294,10 @@ func (v *Verifier) addGroup(ctx context.Context, r *Report, g *group) error {
 		}
 
 		before := (*remembered)[g.groupKey]
-		explained := before.settings != now.settings || harmless && before.checkpoint != now.checkpoint ||
-			g.problem != nil && (before.parked != now.parked || before.replay != now.replay)
+		parkedChanged := before.parked != now.parked || before.replay != now.replay
+		explainedByParking := g.problem != nil && parkedChanged
+		explainedByProgress := harmless && before.checkpoint != now.checkpoint
+		explained := before.settings != now.settings || explainedByProgress || explainedByParking
 		if explained && (harmless || !v.Stopped) {
 			v.notes.Add(noteGroupLater, g.String())
 			return nil

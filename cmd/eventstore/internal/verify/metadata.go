@@ -76,7 +76,10 @@ func (m *metadata) quotes(other *metadata) bool {
 // differentKey returns a key whose meaning differs between two streams' metadata, or "" if there is none. It does not
 // compare $tb.
 func differentKey(from, to *metadata) string {
-	if from == nil && to == nil || from != nil && to != nil && from.obeyed == to.obeyed && bytes.Equal(from.data, to.data) {
+	if from == nil && to == nil {
+		return ""
+	}
+	if from != nil && to != nil && from.obeyed == to.obeyed && bytes.Equal(from.data, to.data) {
 		return ""
 	}
 

@@ -63,9 +63,13 @@ func (d *side) readParked(ctx context.Context, key groupKey) (messages []string,
 func (v *Verifier) expectsInCopy(g *group, message string) bool {
 	name, number := parseLink(message)
 	if s := v.byName[name]; s != nil {
-		return s.has(number) || number > s.in[source].last && s.in[source].deleted == 0
+		isWrittenLater := number > s.in[source].last && s.in[source].deleted == 0
+		return s.has(number) || isWrittenLater
 	}
-	return number < 0 && !strings.HasPrefix(message, "-1@") || number >= 0 && !scope.OfServer(name) && !scope.Renumbered(g.stream)
+	if number < 0 {
+		return !strings.HasPrefix(message, "-1@")
+	}
+	return !scope.OfServer(name) && !scope.Renumbered(g.stream)
 }
 
 // compareParked checks that replaying a group's parked messages would deliver the same events on both servers.
@@ -79,11 +83,14 @@ func (v *Verifier) compareParked(ctx context.Context, g *group) (*problem, error
 	var own [2]*metadata
 	for _, d := range []*side{v.to, v.from} {
 		messages, err := d.readParked(ctx, g.groupKey)
-		if err == nil && len(messages) > 0 {
-			own[d.index], err = d.readMetadata(ctx, g.parked())
-		}
 		if err != nil {
 			return nil, err
+		}
+		if len(messages) > 0 {
+			own[d.index], err = d.readMetadata(ctx, g.parked())
+			if err != nil {
+				return nil, err
+			}
 		}
 
 		for _, message := range messages {

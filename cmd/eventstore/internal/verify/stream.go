@@ -348,7 +348,9 @@ func compareEnds(from, to *view, inEvents *problem) *problem {
 	// The target's $tb may be higher, because a copy raises it to hide fillers and expired events. But a copy must not
 	// raise it beyond the end of the stream, where it would hide future events.
 	want, got := from.metadata.rules().TruncateBefore, to.metadata.rules().TruncateBefore
-	if got < want && !to.metadata.quotes(from.metadata) || got > max(want, from.last+1) {
+	isTooLow := got < want && !to.metadata.quotes(from.metadata)
+	isTooHigh := got > max(want, from.last+1)
+	if isTooLow || isTooHigh {
 		return &problem{kind: kindOfChange(from, to), text: "its metadata differs in " + streammeta.KeyTruncateBefore}
 	}
 	return nil

@@ -111,7 +111,8 @@ func (v *Verifier) Run(ctx context.Context, progress Progress) (Report, error) {
 	if err != nil {
 		return r, err
 	}
-	return r, v.checkSelection(&r)
+	err = v.checkSelection(&r)
+	return r, err
 }
 
 // After compares what has changed on either server since the previous call. It returns the same errors as
