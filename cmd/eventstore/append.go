@@ -34,11 +34,15 @@ func (a *appendEvents) Validate() error {
 	if a.Events && a.Type != "event" {
 		return errors.New("--type and --events cannot be used together: with --events, each line specifies its own type")
 	}
+
 	expected := "any"
-	if a.Events { // with any, servers recognize only recent ids, so a second run could store the events twice
+	// With --events, expect a new stream by default. Under "any", servers detect duplicates only among recent IDs, so
+	// running the command twice could store the events twice.
+	if a.Events {
 		expected = "none"
 	}
 	setIfGiven(&expected, a.Expected)
+
 	switch expected {
 	case "any":
 		a.expected = eventstore.Any
@@ -53,10 +57,11 @@ func (a *appendEvents) Validate() error {
 		}
 		a.expected = eventstore.ExpectedVersion(n)
 	}
+
 	return a.check()
 }
 
-// Run writes an event for each line of the standard input, and prints its event number.
+// Run appends an event for each line of standard input, and prints its event number.
 func (a *appendEvents) Run(ctx context.Context, std streams) error {
 	return a.withClient(ctx, std, func(c *eventstore.Client) error {
 		out := newEncoder(std.out)
@@ -68,12 +73,14 @@ func (a *appendEvents) Run(ctx context.Context, std streams) error {
 			}
 			return fmt.Errorf("%w; earlier lines were stored", err)
 		}
+
 		for {
 			var in inputLine
 			select {
 			case <-ctx.Done():
 			case in = <-lines:
 			}
+
 			n, line := in.number, in.text
 			switch {
 			case ctx.Err() != nil:
@@ -86,6 +93,7 @@ func (a *appendEvents) Run(ctx context.Context, std streams) error {
 			case in.err != nil:
 				return refuse(fmt.Errorf("standard input: line %d: %w", n, in.err))
 			}
+
 			if err := cmp.Or(checkEncoding(line), checkJSON(line)); err != nil {
 				return refuse(fmt.Errorf("line %d %w", n, err))
 			}
@@ -93,6 +101,7 @@ func (a *appendEvents) Run(ctx context.Context, std streams) error {
 			if err != nil {
 				return refuse(fmt.Errorf("line %d: %w", n, err))
 			}
+
 			written, err := c.AppendOne(ctx, a.Stream, a.expected, event)
 			if a.Expected == nil && errors.Is(err, eventstore.ErrWrongExpectedVersion) {
 				return fmt.Errorf("line %d: the stream already has other events: to append after them, set --expected to the number of the last one: %w", n, err)
@@ -100,13 +109,18 @@ func (a *appendEvents) Run(ctx context.Context, std streams) error {
 			if err != nil {
 				return fmt.Errorf("line %d: %w", n, err)
 			}
-			if written.Last <= last && a.Events { // with Any, servers take a known id for a repeated append
+
+			// If the event number has not advanced, the event was not stored. This happens with expected version Any,
+			// where servers treat a known event ID as a retry.
+			if written.Last <= last && a.Events {
 				return refuse(fmt.Errorf("line %d was not stored because event %d has the same ID: to store it anyway, pass a different --expected", n, written.Last))
 			}
+
 			last, events = written.Last, events+1
 			if a.expected != eventstore.Any {
 				a.expected = written.Last
 			}
+
 			if err := out.Encode(linkLine{a.Stream, int64(written.Last)}); err != nil {
 				return err
 			}
@@ -114,7 +128,7 @@ func (a *appendEvents) Run(ctx context.Context, std streams) error {
 	})
 }
 
-// checkJSON returns an error that says why a value of the input is not JSON.
+// checkJSON returns an error if value is not valid JSON, with a hint at the likely cause.
 func checkJSON(value []byte) error {
 	err := json.Unmarshal(value, new(json.RawMessage))
 	switch {
@@ -128,11 +142,12 @@ func checkJSON(value []byte) error {
 	return fmt.Errorf("is not valid JSON: %w", err)
 }
 
-// event returns the event for a line of valid JSON.
+// event builds the event to append from one line of input, which must be valid JSON.
 func (a *appendEvents) event(line []byte) (eventstore.EventData, error) {
 	if !a.Events {
 		return eventstore.EventData{ID: uuid.New(), Type: a.Type, JSON: true, Data: line}, nil
 	}
+
 	var l exportLine
 	if err := decodeStrictly(line, &l); err != nil {
 		return eventstore.EventData{}, fmt.Errorf("not an event in the format that read prints: %w", err)
@@ -141,6 +156,7 @@ func (a *appendEvents) event(line []byte) (eventstore.EventData, error) {
 		return eventstore.EventData{}, errors.New(`this line of an export is not an event: use eventstore import for the whole file, ` +
 			`or select the events of one stream with grep '^{"stream":"NAME"'`)
 	}
+
 	e, err := l.checkedEvent()
 	if err != nil {
 		return eventstore.EventData{}, err

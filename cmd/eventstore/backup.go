@@ -24,7 +24,8 @@ type backup struct {
 	File string `arg:"" help:"Destination file, which must not exist yet, or - for standard output."`
 }
 
-// Run writes a backup of a running server to a file. The file gets its name when it is complete and on disk.
+// Run writes a backup of a running server to a file. The file appears under its name only once it is complete and on
+// disk.
 func (b *backup) Run(ctx context.Context, std streams) error {
 	if b.File == "-" {
 		if std.outTerminal {
@@ -33,6 +34,7 @@ func (b *backup) Run(ctx context.Context, std streams) error {
 		_, err := b.download(ctx, std, std.out)
 		return err
 	}
+
 	var size int64
 	err := newfile.Write(b.File, func(f *os.File) (err error) {
 		size, err = b.download(ctx, std, f)
@@ -41,6 +43,7 @@ func (b *backup) Run(ctx context.Context, std streams) error {
 	if err != nil {
 		return err
 	}
+
 	std.done("Saved the backup to %q", b.File)
 	return newEncoder(std.out).Encode(struct {
 		File  string `json:"file"`
@@ -48,7 +51,8 @@ func (b *backup) Run(ctx context.Context, std streams) error {
 	}{b.File, size})
 }
 
-// download asks the server for a backup, and writes it. It fails if the server sends nothing for the time of one call.
+// download requests a backup from the server and copies it to the writer. It fails if the server sends no data for
+// longer than the timeout.
 func (b *backup) download(ctx context.Context, std streams, to io.Writer) (size int64, err error) {
 	text, opts, err := b.httpTarget(ctx, std)
 	if err != nil {
@@ -58,11 +62,13 @@ func (b *backup) download(ctx context.Context, std streams, to io.Writer) (size 
 	if err != nil {
 		return 0, err
 	}
+
 	b.await(ctx, side.Addrs[:1])
 	url := "http://" + side.Addrs[0] + "/admin/backup"
 	if side.TLS != nil {
 		url = strings.Replace(url, "http", "https", 1)
 	}
+
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	body := &stallGuard{limit: max(side.Timeout, b.wait)}
@@ -89,6 +95,7 @@ func (b *backup) download(ctx context.Context, std streams, to io.Writer) (size 
 		return 0, err
 	}
 	defer func() { _ = reply.Body.Close() }()
+
 	body.from = reply.Body
 	switch reply.StatusCode {
 	case http.StatusOK:
@@ -96,12 +103,13 @@ func (b *backup) download(ctx context.Context, std streams, to io.Writer) (size 
 	case http.StatusUnauthorized:
 		return 0, fmt.Errorf("the server rejected the user %q: pass the credentials of an admin or operator in --connect", b.target.User)
 	}
+
 	reason, _ := io.ReadAll(io.LimitReader(body, 300))
 	return 0, fmt.Errorf("the server responded with %s: %s", reply.Status, strings.TrimSpace(string(reason)))
 }
 
-// askByNameOrAddress sends a request without a body. After the status 400, with which the embedded server refuses a name that it does
-// not know as its own, it repeats the request with the server's address as the Host.
+// askByNameOrAddress sends r, which must have no body. If the status is 400, it retries with the server's IP address in
+// the Host header, because the embedded server rejects host names that it does not recognize with that status.
 func askByNameOrAddress(transport *http.Transport, r *http.Request) (*http.Response, error) {
 	byAddress := r.Clone(r.Context())
 	trace := &httptrace.ClientTrace{GotConn: func(c httptrace.GotConnInfo) { byAddress.Host = c.Conn.RemoteAddr().String() }}
@@ -113,7 +121,8 @@ func askByNameOrAddress(transport *http.Transport, r *http.Request) (*http.Respo
 	return transport.RoundTrip(byAddress)
 }
 
-// stallGuard runs a timer during each read. So a slow writer of the backup does not count.
+// stallGuard detects a server that has stopped sending data. Its timer runs only during a Read, so time spent writing
+// the backup does not count toward the timeout.
 type stallGuard struct {
 	from  io.Reader
 	timer *time.Timer
@@ -127,7 +136,8 @@ func (g *stallGuard) Read(b []byte) (int, error) {
 	return g.from.Read(b)
 }
 
-// copyDatabase copies a file of bbolt. It fails if from has something else, or not the size that its first page says.
+// copyDatabase copies a bbolt database file. It fails if the input is not such a file, or if its size differs from the
+// size in its header.
 func copyDatabase(to io.Writer, from io.Reader) (int64, error) {
 	const magic, magicAt, pageSizeAt, pagesAt, headerSize = 0xED0CDAED, 16, 24, 56, 64
 	in := bufio.NewReader(from)
@@ -135,10 +145,13 @@ func copyDatabase(to io.Writer, from io.Reader) (int64, error) {
 	if err != nil && !errors.Is(err, io.EOF) {
 		return 0, err
 	}
-	for _, order := range []binary.ByteOrder{binary.LittleEndian, binary.BigEndian} { // that of the server's machine
+
+	// The file uses the byte order of the server's machine, so try both.
+	for _, order := range []binary.ByteOrder{binary.LittleEndian, binary.BigEndian} {
 		if len(header) < headerSize || order.Uint32(header[magicAt:]) != magic {
 			continue
 		}
+
 		want := int64(order.Uint32(header[pageSizeAt:])) * int64(order.Uint64(header[pagesAt:]))
 		size, err := io.Copy(to, io.LimitReader(in, want+1))
 		if err == nil && size != want {

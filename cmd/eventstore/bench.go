@@ -24,13 +24,13 @@ type benchCommands struct {
 	Follow benchFollow `cmd:"" help:"Measure the latency from the start of an append until a subscription receives its events."`
 }
 
-// Help is called by kong. It is the text below the summary.
+// Help returns the text that kong prints below the command's summary.
 func (*benchCommands) Help() string {
 	return "Each run appends to a new stream whose name starts with bench-, and deletes it afterwards. The events remain " +
 		"in $all at least until the next scavenge."
 }
 
-// bench has the flags of a measurement.
+// bench holds the flags and state that all benchmarks share.
 type bench struct {
 	connection `embed:""`
 	output     `embed:""`
@@ -63,13 +63,13 @@ func (b *bench) Validate() error {
 	return b.check()
 }
 
-// measurement has how long each call took, and all of them together.
+// measurement holds the duration of each call in a benchmark, and the elapsed time of the whole run.
 type measurement struct {
 	calls []time.Duration
 	total time.Duration
 }
 
-// run calls measure with a new stream, prints the result, and deletes the stream.
+// run runs one benchmark on a new stream, prints the result, and deletes the stream.
 func (b *bench) run(ctx context.Context, std streams, name string, measure func(context.Context) (measurement, error)) error {
 	return b.manage(ctx, std, func(c *eventstore.Client) error {
 		b.client, b.stream, b.data = c, "bench-"+uuid.NewString(), bytes.Repeat([]byte("x"), b.Size)
@@ -77,7 +77,9 @@ func (b *bench) run(ctx context.Context, std streams, name string, measure func(
 		if err == nil {
 			err = printRows(b.output, std, m.row(name, int64(b.Count)*int64(b.Batch)))
 		}
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), connectLimit) // also after an interrupt
+
+		// Delete the stream even if the user has interrupted the benchmark.
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), connectLimit)
 		defer cancel()
 		if _, failed := c.Delete(ctx, b.stream, eventstore.Any); err == nil {
 			return failed
@@ -100,20 +102,22 @@ type benchRow struct {
 func (m measurement) row(name string, events int64) benchRow {
 	slices.Sort(m.calls)
 	percentile := func(p int) float64 { return float64(m.calls[(len(m.calls)*p+99)/100-1].Microseconds()) / 1000 }
-	seconds := max(m.total, time.Millisecond).Seconds() // a coarse clock may not have moved
+	seconds := max(m.total, time.Millisecond).Seconds() // avoid dividing by zero if the clock is coarse
 	return benchRow{
 		name, events, math.Round(seconds*1000) / 1000, math.Round(float64(events) / seconds),
 		percentile(50), percentile(90), percentile(99), percentile(100),
 	}
 }
 
-// each makes the calls with the workers. The first error ends all of them.
+// each runs call b.Count times, spread over b.Workers goroutines, and times every call. The first error cancels the
+// remaining calls.
 func (b *bench) each(ctx context.Context, call func(ctx context.Context, i int) error) (measurement, error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	calls, begun := make([]time.Duration, b.Count), time.Now()
 	var next atomic.Int64
 	var workers sync.WaitGroup
+
 	for range b.Workers {
 		workers.Go(func() {
 			for i := int(next.Add(1)) - 1; i < b.Count && ctx.Err() == nil; i = int(next.Add(1)) - 1 {
@@ -126,10 +130,11 @@ func (b *bench) each(ctx context.Context, call func(ctx context.Context, i int) 
 		})
 	}
 	workers.Wait()
+
 	return measurement{calls, time.Since(begun)}, context.Cause(ctx)
 }
 
-// append appends one batch.
+// append appends one batch of events, and attaches metadata to the last event.
 func (b *bench) append(ctx context.Context, metadata []byte) error {
 	events := make([]eventstore.EventData, b.Batch)
 	for i := range events {
@@ -177,7 +182,8 @@ type benchFollow struct {
 	bench `embed:""`
 }
 
-// Run measures deliveries. The last event of each append has the time at which the append began.
+// Run measures how long events take to reach a subscription. The last event of each append carries the append's start
+// time in its metadata.
 func (b *benchFollow) Run(ctx context.Context, std streams) error {
 	return b.run(ctx, std, "follow", func(ctx context.Context) (m measurement, err error) {
 		ctx, cancel := context.WithCancelCause(ctx)
@@ -187,6 +193,7 @@ func (b *benchFollow) Run(ctx context.Context, std streams) error {
 			return m, err
 		}
 		defer func() { err = errors.Join(err, s.Close()) }()
+
 		begun := time.Now()
 		var writer sync.WaitGroup
 		defer writer.Wait()
@@ -196,6 +203,7 @@ func (b *benchFollow) Run(ctx context.Context, std streams) error {
 				cancel(err)
 			}
 		})
+
 		for len(m.calls) < b.Count {
 			e, err := s.Recv(ctx)
 			if err != nil {

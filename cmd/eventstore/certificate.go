@@ -11,32 +11,34 @@ import (
 	targets "github.com/goeventstore/eventstore/internal/client/target"
 )
 
-// loadCertificate returns the settings for the flags --tls-cert and --tls-key, or nil without them. Each handshake gets
-// the certificate that the files have then. log may be nil.
+// loadCertificate builds a TLS configuration from --tls-cert and --tls-key, or returns nil if they are not set. Each
+// handshake uses the files' current contents, so a renewed certificate needs no restart. log may be nil.
 func loadCertificate(cert, key string, log *slog.Logger) (*tls.Config, error) {
 	if cert == "" {
 		return nil, nil
 	}
+
 	files, err := pemfile.NewRenewable(func(read pemfile.ReadFunc) (*tls.Certificate, error) {
 		return pemfile.KeyPair(read, pemfile.File{Setting: "--tls-cert", Path: cert}, pemfile.File{Setting: "--tls-key", Path: key})
 	})
 	if err != nil {
 		return nil, err
 	}
+
 	return &tls.Config{MinVersion: tls.VersionTLS12, GetCertificate: func(*tls.ClientHelloInfo) (*tls.Certificate, error) {
 		return files.Current(log), nil
 	}}, nil
 }
 
-// generateCertificate is loadCertificate for a new certificate that signs itself. Like that of a real server in
-// development mode, clients can fetch it from the server and trust it.
+// generateCertificate returns a TLS configuration with a new self-signed certificate. Clients can fetch the certificate
+// from the server and trust it, as they do with a real server in development mode.
 func generateCertificate() (*tls.Config, error) {
 	own, err := localcert.SelfSigned()
 	return &tls.Config{MinVersion: tls.VersionTLS12, GetCertificate: func(*tls.ClientHelloInfo) (*tls.Certificate, error) { return own, nil }}, err
 }
 
-// trustOnly returns the TLS settings of a client that accepts only the current certificate of a result of
-// loadCertificate, whatever names it has.
+// trustOnly returns a client TLS configuration that accepts only the given server's current certificate, whatever host
+// names it lists. server must come from loadCertificate or generateCertificate.
 func trustOnly(server *tls.Config) *tls.Config {
 	return &tls.Config{
 		MinVersion: tls.VersionTLS12, InsecureSkipVerify: true, //nolint:gosec // VerifyConnection checks the certificate
@@ -50,8 +52,8 @@ func trustOnly(server *tls.Config) *tls.Config {
 	}
 }
 
-// followAuthorities makes all later clients for the HTTP API share the file of the key tlsCA. Otherwise each new one
-// would read it, and fail in the middle of a renewal.
+// followAuthorities loads the tlsCA file for all HTTP clients created from now on, and reloads it when it changes.
+// Otherwise, each new client would read the file itself, and fail if a renewal had only half written it.
 func (r *remote) followAuthorities(log *slog.Logger) error {
 	var o targets.Options
 	o.Logger = log

@@ -26,23 +26,25 @@ type nodeRow struct {
 	TCP      string `json:"tcp,omitempty"`
 	State    string `json:"state"`
 	Alive    bool   `json:"alive"`
-	Position *int64 `json:"position,omitempty"` // of the last commit
-	Version  string `json:"version,omitempty"`  // known only for the node that replies
+	Position *int64 `json:"position,omitempty"` // log position of the node's last commit
+	Version  string `json:"version,omitempty"`  // set only for the node that answered the request
 }
 
-// Run prints the nodes that the gossip of the server has.
+// Run prints the nodes listed in the server's gossip.
 func (c *clusterNodes) Run(ctx context.Context, std streams) error {
 	return c.withAdmin(ctx, std, func(a *admin.Admin) error {
 		info, err := a.Info(ctx)
 		if err != nil {
 			return err
 		}
+
 		gossip, err := a.Gossip(ctx)
 		if status := (*admin.StatusError)(nil); errors.Is(err, eventstore.ErrTimeout) || errors.As(err, &status) && status.Status == http.StatusRequestTimeout {
 			_, _ = fmt.Fprintln(std.err, "The server does not respond to gossip requests, which is normal for a standalone server before 21.2.")
 			_, addr, _ := strings.Cut(a.URL(), "://")
 			return printRows(c.output, std, nodeRow{HTTP: addr, State: info.State, Alive: true, Version: info.Version})
 		}
+
 		var rows []nodeRow
 		for _, m := range gossip.Members {
 			row := nodeRow{HTTP: hostPort(m.ExternalHTTPIP, m.ExternalHTTPPort), State: m.State, Alive: m.Alive, Position: &m.LastCommitPosition}
@@ -52,12 +54,13 @@ func (c *clusterNodes) Run(ctx context.Context, std streams) error {
 			}
 			rows = append(rows, row)
 		}
+
 		slices.SortFunc(rows, func(a, b nodeRow) int { return cmp.Compare(a.HTTP, b.HTTP) })
 		return errors.Join(err, printRows(c.output, std, rows...))
 	})
 }
 
-// hostPort returns an address, or "" for the port 0.
+// hostPort formats an address as host:port. It returns "" if port is 0.
 func hostPort(host string, port int) string {
 	if port == 0 {
 		return ""

@@ -15,13 +15,13 @@ import (
 	"github.com/goeventstore/eventstore/server"
 )
 
-// Limits of a completion that asks the server.
+// Limits for shell completions that have to query the server.
 const (
 	completionTime    = time.Second
-	completionStreams = 1000 // how many streams it offers
+	completionStreams = 1000 // maximum number of stream names to suggest
 )
 
-// completions returns the values for a flag or an argument. It returns nil after a failure.
+// completions returns the values that the shell should suggest for a flag or argument. It returns nil on failure.
 func completions(ctx context.Context, r program.Request) []string {
 	command, flag := r.Command.Path(), r.Value.Flag
 	group, _, _ := strings.Cut(command, " ")
@@ -48,15 +48,17 @@ func completions(ctx context.Context, r program.Request) []string {
 	return nil
 }
 
-// askServer returns what list finds on the server that the command would use. list uses no streams, so that it cannot ask
-// for a password or print anything.
+// askServer calls list to fetch suggestions from the server that the command would use, and sorts them. list gets no
+// standard streams, so it cannot prompt for a password or print anything.
 func askServer(ctx context.Context, r program.Request, list func(context.Context, *remote, program.Request) ([]string, error)) []string {
 	ctx, cancel := context.WithTimeout(ctx, completionTime)
 	defer cancel()
+
 	to := httpConnection{connection: connection{Connect: r.Given["connect"]}, HTTP: r.Given["http"]}
 	if to.check() != nil {
 		return nil
 	}
+
 	names, err := list(ctx, &to.remote, r)
 	if err != nil {
 		return nil
@@ -65,16 +67,17 @@ func askServer(ctx context.Context, r program.Request, list func(context.Context
 	return slices.Compact(names)
 }
 
-// streamNames returns the streams that were written last. Servers have no list of streams, so it reads $all backward
-// while there is time.
+// streamNames returns the names of the most recently written streams. Servers cannot list their streams, so it reads
+// $all backward until it has enough names or ctx expires.
 func streamNames(ctx context.Context, to *remote, r program.Request) (names []string, err error) {
-	where := eventstore.StreamRegexp(`^(\$\$)?[^\$]`) // the streams of applications, and their metadata
+	where := eventstore.StreamRegexp(`^(\$\$)?[^\$]`) // application streams and their metadata streams
 	if r.Prefix != "" {
 		where = eventstore.StreamPrefix(r.Prefix, "$$"+r.Prefix)
 	}
 	if command := r.Command.Path(); r.Prefix != "" && (command == "read" || command == "tail" || command == "groups create") {
 		names = append(names, eventstore.AllStreams)
 	}
+
 	err = to.withClient(ctx, streams{}, func(c *eventstore.Client) error {
 		seen := map[string]bool{}
 		for resolved, err := range c.ReadAll(ctx, eventstore.End, where, eventstore.Backward(), eventstore.RawLinks(), eventstore.Borrowed()) {
@@ -84,16 +87,19 @@ func streamNames(ctx context.Context, to *remote, r program.Request) (names []st
 			if err != nil || len(names) >= completionStreams {
 				break
 			}
+
 			e := resolved.Original()
 			name, isMetadata := strings.CutPrefix(e.Stream, "$$")
 			if seen[name] {
 				continue
 			}
+
 			var m eventstore.StreamMetadata
 			deleted := isTombstone(e) || isMetadata && json.Unmarshal(e.Data, &m) == nil && m.SoftDeleted()
 			if isMetadata && !deleted {
 				continue
 			}
+
 			name = strings.Clone(name)
 			if seen[name] = true; !deleted {
 				names = append(names, name)
@@ -104,7 +110,8 @@ func streamNames(ctx context.Context, to *remote, r program.Request) (names []st
 	return names, err
 }
 
-// groupNames returns the streams that have groups, or the groups of the given stream.
+// groupNames suggests values for a command on a group. For the stream argument, it returns the streams that have
+// groups. For the group argument, it returns the groups of the stream that the user has typed.
 func groupNames(ctx context.Context, to *remote, r program.Request) (names []string, err error) {
 	add := func(stream, group string) {
 		if r.Value.Name == "stream" {
@@ -113,14 +120,18 @@ func groupNames(ctx context.Context, to *remote, r program.Request) (names []str
 			names = append(names, group)
 		}
 	}
-	err = to.withClient(ctx, streams{}, func(c *eventstore.Client) error { // this needs no HTTP API
+
+	// Read the groups from their configuration stream first, because that works without the HTTP API.
+	err = to.withClient(ctx, streams{}, func(c *eventstore.Client) error {
 		groups, err := groupconfig.Read(ctx, c)
 		for _, g := range groups {
 			add(g.Stream, g.Name)
 		}
 		return err
 	})
-	if errors.Is(err, eventstore.ErrAccessDenied) { // and this needs no administrator
+
+	// If the user may not read the configuration, fall back to the HTTP API, which needs no administrator.
+	if errors.Is(err, eventstore.ErrAccessDenied) {
 		err = to.withLeader(ctx, streams{}, func(a *admin.Admin) error {
 			groups, err := a.Groups(ctx)
 			for _, g := range groups {

@@ -22,7 +22,8 @@ import (
 	"github.com/goeventstore/eventstore/internal/cli/program"
 )
 
-// contexts is the command context. Each context is a file, so two commands at the same time lose nothing.
+// contexts implements the context command. Each context is stored in its own file, so concurrent commands cannot
+// overwrite each other's changes.
 type contexts struct {
 	Add    addContext    `cmd:"" help:"Save a connection string under a name, for use with --connect NAME. Prompts for the password and checks it."`
 	Use    useContext    `cmd:"" help:"Set the default context, which applies when neither --connect nor GOEVENTSTORE_URL is set."`
@@ -30,20 +31,20 @@ type contexts struct {
 	Delete deleteContext `cmd:"" help:"Delete a context."`
 }
 
-// contextName matches the names of contexts. No target matches it.
+// contextName matches valid context names. It never matches a connection string, so one flag can accept both.
 var contextName = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9_-]{0,63}$`)
 
-// savedContext is the file of a context.
+// savedContext is the JSON content of a context's file.
 type savedContext struct {
-	Target   string `json:"target"` // without the password
+	Target   string `json:"target"` // connection string with the password removed
 	Password string `json:"password,omitempty"`
 	HTTP     string `json:"http,omitempty"`
 }
 
-// contextFolder returns the directory with the files of the contexts.
+// contextFolder returns the directory in which contexts are stored.
 func contextFolder() (string, error) {
 	base, err := os.UserConfigDir()
-	if set := os.Getenv("XDG_CONFIG_HOME"); set != "" { // UserConfigDir ignores it on macOS and Windows
+	if set := os.Getenv("XDG_CONFIG_HOME"); set != "" { // UserConfigDir ignores this variable on macOS and Windows
 		base, err = set, nil
 	}
 	return filepath.Join(base, "eventstore", "contexts"), err
@@ -63,6 +64,7 @@ func contextNames() (names []string, err error) {
 	if err != nil {
 		return nil, err
 	}
+
 	files, err := os.ReadDir(folder)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
@@ -77,6 +79,8 @@ func contextNames() (names []string, err error) {
 
 var errNoContext = errors.New("no such context: see eventstore context list")
 
+// findContext loads the saved context with the given name. It rejects a file that other users can access, because the
+// file may contain a password.
 func findContext(name string) (saved savedContext, err error) {
 	path, err := contextPath(name)
 	var info fs.FileInfo
@@ -93,9 +97,11 @@ func findContext(name string) (saved savedContext, err error) {
 	case info.Mode().Perm()&0o077 != 0 && runtime.GOOS != "windows":
 		return saved, fmt.Errorf("other users have access to %s: run chmod 600 on it", path)
 	}
+
 	b, err := os.ReadFile(path) //nolint:gosec // the name is checked
 	if err == nil && json.Unmarshal(bytes.TrimPrefix(b, []byte("\uFEFF")), &saved) != nil {
-		err = fmt.Errorf("%s is not valid UTF-8 JSON: delete the context and add it again", path) // the cause may quote the password
+		// Leave out the JSON error, because it may quote the password.
+		err = fmt.Errorf("%s is not valid UTF-8 JSON: delete the context and add it again", path)
 	}
 	return saved, err
 }
@@ -113,7 +119,8 @@ type addContext struct {
 // Validate is called by kong.
 func (a *addContext) Validate() (err error) {
 	if a.Target == "" {
-		return nil // kong reports it
+		// Let kong report the missing argument.
+		return nil
 	}
 	if _, err = contextPath(a.Name); err == nil {
 		a.target, err = eventstore.ParseTarget(a.Target)
@@ -130,16 +137,19 @@ func (a *addContext) Run(ctx context.Context, std streams) error {
 	if _, err := os.Lstat(path); err == nil {
 		return fmt.Errorf("the context %s already exists: remove it with eventstore context delete %[1]s", a.Name)
 	}
+
 	for key, value := range a.target.Settings {
-		if key == "tlsCA" || strings.HasSuffix(key, "File") { // the context is used from other directories too
+		// Store absolute paths, so that the context works from any directory.
+		if key == "tlsCA" || strings.HasSuffix(key, "File") {
 			if a.target.Settings[key], err = filepath.Abs(value); err != nil {
 				return err
 			}
 		}
 	}
+
 	saved := savedContext{Target: withoutPassword(a.target), Password: a.target.Password, HTTP: a.HTTP}
 	if a.target.User != "" && saved.Password == "" {
-		// It asks although GOEVENTSTORE_PASSWORD is set, which is often the password of another server.
+		// Prompt even if GOEVENTSTORE_PASSWORD is set, because that is often the password for a different server.
 		if saved.Password, err = askPassword(ctx, std, fmt.Sprintf("Password for %s at %s", a.target.User, a.target.Addr)); err != nil {
 			return err
 		}
@@ -147,12 +157,14 @@ func (a *addContext) Run(ctx context.Context, std streams) error {
 			_, _ = fmt.Fprintf(std.err, "The context has no password. Commands will use %s or prompt for one.\n", passwordVariable)
 		}
 	}
+
 	if saved.Password != "" && !a.NoCheck {
 		a.target.Password = saved.Password
 		if err := checkLogin(ctx, std, &remote{target: a.target}); err != nil {
 			return err
 		}
 	}
+
 	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
 		return err
 	}
@@ -160,22 +172,25 @@ func (a *addContext) Run(ctx context.Context, std streams) error {
 	return std.doneUnless(err, "Added the context %q", a.Name)
 }
 
-// loginLimit is how long checkLogin may take. A server that has just started may reject a correct login for 3 s.
+// loginLimit is the timeout for checking credentials. It allows for a newly started server, which may reject valid
+// credentials for 3 seconds.
 const loginLimit = 6 * time.Second
 
-// checkLogin returns an error if the server rejects the login. If it cannot ask, it only warns, because scripts add
-// contexts before their servers run.
+// checkLogin returns an error if the server rejects the credentials. An unreachable server only causes a warning,
+// because scripts often add a context before they start its server.
 func checkLogin(ctx context.Context, std streams, r *remote) error {
 	limited, cancel := context.WithTimeout(ctx, loginLimit)
 	defer cancel()
 	err := r.withClient(limited, std, func(*eventstore.Client) error { return nil }, eventstore.WithAuthenticate())
+
 	switch {
 	case ctx.Err() != nil:
 		return errInterrupted
 	case errors.Is(err, eventstore.ErrNotAuthenticated):
 		return fmt.Errorf("%s rejected the credentials of %q: check the user name and password, or save them anyway with --no-check", r.target.Addr, r.target.User)
 	case err != nil:
-		if refused := (refusedError{}); errors.As(err, &refused) { // its advice does not apply here
+		// Drop the advice to use --timeout, because this command has no such flag.
+		if refused := (refusedError{}); errors.As(err, &refused) {
 			err = refused.cause
 		}
 		_, _ = fmt.Fprintf(std.err, "Warning: could not check the credentials: %s\n", printable(err.Error()))
@@ -193,10 +208,11 @@ func (l *listContexts) Run(std streams) error {
 		Name    string `json:"name"`
 		Target  string `json:"target"`
 		HTTP    string `json:"http,omitempty"`
-		Default *bool  `json:"default,omitempty"` // nil unless it is true
+		Default *bool  `json:"default,omitempty"` // true for the default context, otherwise nil
 	}
 	names, unlisted := contextNames()
 	chosen, failed := defaultContext()
+
 	var rows []row
 	for _, name := range names {
 		saved, err := findContext(name)
@@ -210,6 +226,7 @@ func (l *listContexts) Run(std streams) error {
 		}
 		failed = errors.Join(failed, err)
 	}
+
 	return errors.Join(printRows(l.output, std, rows...), unlisted, failed)
 }
 
@@ -217,15 +234,17 @@ type deleteContext struct {
 	Name string `arg:"" help:"Name of the context."`
 }
 
-// Run removes the file of the context. If that was the default, there is none afterwards.
+// Run deletes the context's file. If it was the default context, Run also clears the default.
 func (d *deleteContext) Run(std streams) error {
 	path, err := contextPath(d.Name)
 	if err == nil {
 		err = os.Remove(path)
 	}
+
 	chosen, _ := defaultContext()
 	left, _ := contextNames()
-	wasDefault := strings.EqualFold(chosen, d.Name) && !slices.Contains(left, chosen) // file names ignore case on macOS and Windows
+	// File names are case-insensitive on macOS and Windows, so deleting "Prod" may have removed the default, "prod".
+	wasDefault := strings.EqualFold(chosen, d.Name) && !slices.Contains(left, chosen)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
 		return errNoContext
@@ -238,7 +257,7 @@ func (d *deleteContext) Run(std streams) error {
 	return std.doneUnless(setDefaultContext(""), "Deleted the context %q. There is no default context now", d.Name)
 }
 
-// withoutPassword returns the text of a target. That of Target.String has a replacement for the password.
+// withoutPassword formats t as a connection string with no password, not even the "xxxxx" that Target.String prints.
 func withoutPassword(t eventstore.Target) string {
 	return strings.Replace(t.String(), ":xxxxx@", "@", 1)
 }

@@ -11,11 +11,12 @@ import (
 	"strings"
 )
 
-// defaultFile is in the directory of the contexts, and has the name of the default one. Older releases read only the files
-// that end with .json.
+// defaultFile is the file that stores the name of the default context, next to the context files. It has no .json
+// extension, so older releases ignore it.
 const defaultFile = "default"
 
-// defaultContext returns the name of the default context, or "". The context may not exist.
+// defaultContext returns the name of the default context, or "" if none is set. It does not check that the context
+// exists.
 func defaultContext() (string, error) {
 	folder, err := contextFolder()
 	path := filepath.Join(folder, defaultFile)
@@ -25,6 +26,7 @@ func defaultContext() (string, error) {
 	if err != nil {
 		return "", nil //nolint:nilerr // a user without a usable home directory, as in a container, has no default
 	}
+
 	b, err := os.ReadFile(path) //nolint:gosec // the name is a constant
 	name := strings.TrimSpace(string(b))
 	if err == nil && !contextName.MatchString(name) {
@@ -33,24 +35,28 @@ func defaultContext() (string, error) {
 	return name, err
 }
 
-// setDefaultContext stores the name of the default context. With "" there is none.
+// setDefaultContext makes name the default context. An empty name clears the default.
 func setDefaultContext(name string) error {
 	folder, err := contextFolder()
 	if err != nil {
 		return err
 	}
 	path := filepath.Join(folder, defaultFile)
+
 	if name == "" {
 		if err := os.Remove(path); !errors.Is(err, fs.ErrNotExist) {
 			return err
 		}
 		return nil
 	}
-	next, err := os.CreateTemp(folder, defaultFile+".incomplete-*") // other commands must never see an empty file
+
+	// Write a temporary file and rename it, so that a concurrent command never reads an empty file.
+	next, err := os.CreateTemp(folder, defaultFile+".incomplete-*")
 	if err != nil {
 		return err
 	}
 	defer func() { _ = os.Remove(next.Name()) }()
+
 	_, err = fmt.Fprintln(next, name)
 	if err := errors.Join(err, next.Sync(), next.Close()); err != nil {
 		return err
@@ -78,13 +84,16 @@ func (u *useContext) Run(std streams) error {
 			return cmp.Or(err, errNoContext)
 		}
 	}
+
 	if err := setDefaultContext(u.Name); err != nil {
 		return err
 	}
+
 	if u.None {
 		std.done("There is no default context now")
 		return nil
 	}
+
 	std.done("The default context is now %q", u.Name)
 	if set := os.Getenv(urlVariable); set != "" && set != u.Name {
 		_, _ = fmt.Fprintf(std.err, "Warning: %s is set, and takes precedence over the default context.\n", urlVariable)

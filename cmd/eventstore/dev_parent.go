@@ -9,24 +9,30 @@ import (
 	"time"
 )
 
-// The command dev must end and remove its certificate, whatever happens to the process that has started it.
+// The dev command must exit and remove its certificate no matter what happens to its parent process.
 
-// untilParentEnds returns a context that also ends with the terminal, and with withStdin when in closes. Until stop is
-// called, a write to a closed pipe fails instead of killing the process.
+// untilParentEnds returns a context that is canceled when the terminal hangs up or, if withStdin is set, when in
+// reaches EOF. The caller must call stop.
 func untilParentEnds(ctx context.Context, in io.Reader, withStdin bool) (_ context.Context, stop func()) {
-	brokenPipes := make(chan os.Signal, 1) // nobody receives
+	// Catch SIGPIPE until stop is called, so that writing to a closed pipe fails instead of killing the process.
+	// Nothing needs to receive from the channel.
+	brokenPipes := make(chan os.Signal, 1)
 	signal.Notify(brokenPipes, syscall.SIGPIPE)
+
 	ctx, cancel := context.WithCancel(ctx)
 	stopHangups := func() {}
-	if !signal.Ignored(syscall.SIGHUP) { // as with nohup
+	if !signal.Ignored(syscall.SIGHUP) { // keep ignoring hangups under nohup
 		ctx, stopHangups = signal.NotifyContext(ctx, syscall.SIGHUP)
 	}
+
 	if withStdin {
-		go func() { // a read cannot be interrupted, so this may last until the process ends
+		// A blocked read cannot be interrupted, so this goroutine may live until the process exits.
+		go func() {
 			_, _ = io.Copy(io.Discard, in)
 			cancel()
 		}()
 	}
+
 	return ctx, func() {
 		cancel()
 		stopHangups()
@@ -34,5 +40,5 @@ func untilParentEnds(ctx context.Context, in io.Reader, withStdin bool) (_ conte
 	}
 }
 
-// logPatience is how long a shutdown waits for a reader of the log.
+// logPatience is how long shutdown may block on writing the log when nothing is reading standard error.
 const logPatience = time.Second

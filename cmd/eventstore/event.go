@@ -15,13 +15,15 @@ import (
 	"github.com/goeventstore/eventstore"
 )
 
-// eventLine is the JSON of an event. It keeps every byte: what is not JSON is in the fields for base64, and JSON that
-// looks different on one line is also in the fields for text. So is the JSON null, because a field with null alone is absent.
+// eventLine is an event as the CLI prints it: one line of JSON from which the original bytes can be restored.
+//
+// Data and metadata that are not JSON go in the Base64 fields. If printing JSON on one line changes its bytes, the Text
+// fields also hold the original. They also hold a JSON null, because a null field alone is read as absent.
 type eventLine struct {
 	Stream         string          `json:"stream"`
 	Number         int64           `json:"number"`
-	Position       string          `json:"position,omitempty"` // in a read of all streams
-	Link           *linkLine       `json:"link,omitempty"`     // the link that led to the event
+	Position       string          `json:"position,omitempty"` // set when reading $all
+	Link           *linkLine       `json:"link,omitempty"`     // set if the event was read through a link
 	ID             string          `json:"id"`
 	Type           string          `json:"type"`
 	Created        time.Time       `json:"created"`
@@ -31,8 +33,8 @@ type eventLine struct {
 	MetadataBase64 []byte          `json:"metadataBase64,omitempty"`
 	DataText       string          `json:"dataText,omitempty"`
 	MetadataText   string          `json:"metadataText,omitempty"`
-	TypeBase64     []byte          `json:"typeBase64,omitempty"` // for a type that is not UTF-8
-	JSON           bool            `json:"json,omitempty"`       // the event says that its data is JSON, but it is not
+	TypeBase64     []byte          `json:"typeBase64,omitempty"` // set if the type is not valid UTF-8
+	JSON           bool            `json:"json,omitempty"`       // the data claims to be JSON, but is not valid
 }
 
 type linkLine struct {
@@ -40,7 +42,7 @@ type linkLine struct {
 	Number int64  `json:"number"`
 }
 
-// newEventLine returns the line of an event. Encode it with newEncoder.
+// newEventLine converts an event to its printed form. Encode the result with newEncoder.
 func newEventLine(e *eventstore.Event) eventLine {
 	line := eventLine{Stream: e.Stream, Number: e.Number, ID: e.ID.String(), Type: e.Type, Created: e.Created.UTC()}
 	line.Data, line.DataText, line.DataBase64 = splitBytes(e.Data, e.JSON)
@@ -52,7 +54,7 @@ func newEventLine(e *eventstore.Event) eventLine {
 	return line
 }
 
-// eventData returns the event of a line. A line without an id gets a new one.
+// eventData converts a parsed line back to an event that can be appended. It generates an ID if the line has none.
 func (l *eventLine) eventData() (e eventstore.EventData, err error) {
 	e = eventstore.EventData{ID: uuid.New(), Type: l.Type, JSON: l.JSON || isGiven(l.Data) || l.DataText != ""}
 	if len(l.TypeBase64) > 0 {
@@ -61,11 +63,13 @@ func (l *eventLine) eventData() (e eventstore.EventData, err error) {
 	if e.Type == "" {
 		return e, errors.New(`the event has no "type"`)
 	}
+
 	if l.ID != "" {
 		if e.ID, err = uuid.Parse(l.ID); err != nil {
 			return e, fmt.Errorf(`"id" must be a UUID, got %.50q`, l.ID)
 		}
 	}
+
 	if e.Data, err = joinBytes("data", l.Data, l.DataText, l.DataBase64); err != nil {
 		return e, err
 	}
@@ -73,12 +77,14 @@ func (l *eventLine) eventData() (e eventstore.EventData, err error) {
 	return e, err
 }
 
-// splitBytes returns the three fields of a line for data or metadata.
+// splitBytes chooses how to print an event's data or metadata without losing bytes. Valid JSON is returned as value,
+// and anything else as binary. text holds the original if it could not be restored from value alone.
 func splitBytes(b []byte, mayBeJSON bool) (value json.RawMessage, text string, binary []byte) {
-	const maxDepth = 10000 // of package json. The line adds one level
+	const maxDepth = 10000 // nesting limit of encoding/json; the enclosing line uses up one level
 	if !mayBeJSON || !utf8.Valid(b) {
 		return nil, "", b
 	}
+
 	value = onOneLine(b)
 	switch {
 	case value == nil, len(b) >= 2*maxDepth && !json.Valid(slices.Concat([]byte("["), b, []byte("]"))):
@@ -89,10 +95,12 @@ func splitBytes(b []byte, mayBeJSON bool) (value json.RawMessage, text string, b
 	return value, text, nil
 }
 
-// isGiven reports whether a field has a value. Tools such as jq write null for a missing field.
+// isGiven reports whether a JSON field has a value. It treats null as absent, because tools such as jq write null for a
+// missing field.
 func isGiven(value json.RawMessage) bool { return value != nil && string(value) != "null" }
 
-// joinBytes is the reverse of splitBytes. If somebody has edited the value, the text is out of date and is ignored.
+// joinBytes restores an event's original data or metadata from its printed fields, reversing splitBytes. If the user
+// has edited value, then text is stale and is ignored.
 func joinBytes(name string, value json.RawMessage, text string, binary []byte) ([]byte, error) {
 	if !isGiven(value) {
 		value = nil
@@ -100,6 +108,7 @@ func joinBytes(name string, value json.RawMessage, text string, binary []byte) (
 			value = json.RawMessage("null")
 		}
 	}
+
 	switch {
 	case value != nil && len(binary) > 0:
 		return nil, fmt.Errorf(`the event has both "%[1]s" and "%[1]sBase64"`, name)
@@ -113,7 +122,7 @@ func joinBytes(name string, value json.RawMessage, text string, binary []byte) (
 	return value, nil
 }
 
-// onOneLine returns JSON as it is printed, or nil if b is not JSON.
+// onOneLine compacts JSON and escapes its control characters for printing. It returns nil if b is not valid JSON.
 func onOneLine(b []byte) []byte {
 	var line bytes.Buffer
 	if json.Compact(&line, b) != nil {
@@ -122,7 +131,8 @@ func onOneLine(b []byte) []byte {
 	return escapeControls(line.Bytes())
 }
 
-// decodeStrictly decodes valid JSON. An unknown field is an error, because its value would be lost.
+// decodeStrictly decodes b, which must be valid JSON. It rejects unknown fields, because their values would be silently
+// lost.
 func decodeStrictly(b []byte, into any) error {
 	d := json.NewDecoder(bytes.NewReader(b))
 	d.DisallowUnknownFields()

@@ -9,8 +9,8 @@ import (
 	"strings"
 )
 
-// isReformatted reports whether a formatter such as jq can have made value from original. It may sort keys, spell strings
-// and numbers in another way, and round numbers to 64 bits.
+// isReformatted reports whether value could be the result of running original through a JSON formatter such as jq.
+// Formatters may sort keys, write strings and numbers differently, and round numbers to float64.
 func isReformatted(original, value []byte) bool {
 	var trees [2]any
 	for i, text := range [][]byte{original, value} {
@@ -37,8 +37,8 @@ func sameTree(original, value any) bool {
 	return original == value
 }
 
-// sameNumber reports whether value is original, or exactly what rounding makes of it. Any other large number is an edit,
-// even if it is the same float64.
+// sameNumber reports whether value is the same number as original, or exactly original rounded to a float64. Any other
+// digits mean that the user edited the number, even if both parse to the same float64.
 func sameNumber(original, value json.Number) bool {
 	a, errA := original.Float64()
 	b, errB := value.Float64()

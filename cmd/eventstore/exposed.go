@@ -13,11 +13,11 @@ import (
 	"github.com/goeventstore/eventstore/server"
 )
 
-// Each new server has the same passwords, and without TLS the network can read any password. With --no-auth no password
-// is needed. A server in one of these states therefore accepts only connections from the same machine, unless
-// --insecure is set.
+// This file keeps an insecure server off the network. A server is insecure if it has the well-known default passwords,
+// sends passwords without TLS, or runs with --no-auth. It may then accept only local connections, unless the user
+// passes --insecure.
 
-// listener is an address that the server listens on.
+// listener describes one of the server's listen addresses, along with the flag that sets it.
 type listener struct {
 	flag, addr string
 	tls        bool
@@ -34,8 +34,8 @@ func (s *serve) listeners() []listener {
 	return all
 }
 
-// checkAddress returns an error when an address is not valid, or needs --insecure. With --db it does not check the
-// passwords. checkPasswords does that.
+// checkAddress returns an error if a listen address is malformed, or would expose an insecure server without
+// --insecure. Passwords stored in a --db directory are checked later, by checkPasswords.
 func (s *serve) checkAddress(l listener) error {
 	host, port, err := net.SplitHostPort(l.addr)
 	if err != nil {
@@ -44,6 +44,7 @@ func (s *serve) checkAddress(l listener) error {
 	if _, err := strconv.ParseUint(port, 10, 16); err != nil {
 		return fmt.Errorf("the port of %q must be a number from 0 to 65535, got %q", l.addr, port)
 	}
+
 	var risks []string
 	if s.NoAuth {
 		risks = append(risks, "no authorization (--no-auth)")
@@ -53,6 +54,7 @@ func (s *serve) checkAddress(l listener) error {
 	if !l.tls {
 		risks = append(risks, "no TLS")
 	}
+
 	if s.Insecure || len(risks) == 0 || isLocal(host) {
 		return nil
 	}
@@ -60,32 +62,35 @@ func (s *serve) checkAddress(l listener) error {
 		"or allow it with --insecure", l.addr, strings.Join(risks, " and "), port)
 }
 
-// isLocal reports whether only this machine can connect to a host.
+// isLocal reports whether host is a loopback address, which other machines cannot reach.
 func isLocal(host string) bool {
 	return strings.EqualFold(host, "localhost") || net.ParseIP(host).IsLoopback()
 }
 
-// checkPasswords returns an error when other machines can connect to the server, and the directory of --db has the default
-// passwords. It starts a server with this directory in memory, to which only this function can connect.
+// checkPasswords returns an error if other machines could connect while the --db directory still has a default
+// password. It does nothing with --insecure.
 func (s *serve) checkPasswords(ctx context.Context, std streams) (err error) {
 	exposed := false
 	for _, l := range s.listeners() {
-		host, _, _ := net.SplitHostPort(l.addr) // checkAddress has checked it
+		host, _, _ := net.SplitHostPort(l.addr) // already validated by checkAddress
 		exposed = exposed || !isLocal(host)
 	}
 	if !exposed || s.Insecure {
 		return nil
 	}
+
+	// Try the passwords on a temporary server. It listens on in-memory pipes, so nobody else can connect to it.
 	listeners := map[string]*pipeListener{"tcp:0": newPipeListener(), "http:0": newPipeListener()}
 	srv, err := server.Start(server.Config{ //nolint:contextcheck // Start does not wait
 		DB: s.DB, TCP: "tcp:0", HTTP: "http:0",
 		Listen: func(_, addr string) (net.Listener, error) { return listeners[addr], nil },
-		Logger: logger(s.Log, std.err, slog.LevelWarn), // it says when the directory had no log
+		Logger: logger(s.Log, std.err, slog.LevelWarn), // warns if the directory contains no database yet
 	})
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, srv.Close()) }() //nolint:contextcheck // Close is quick and must not be interrupted
+
 	transport := &http.Transport{DialContext: listeners["http:0"].dial, DisableKeepAlives: true}
 	for _, login := range []string{"admin", "ops"} {
 		r, err := http.NewRequestWithContext(ctx, http.MethodGet, srv.HTTPURL()+"/ping", http.NoBody)
@@ -93,11 +98,13 @@ func (s *serve) checkPasswords(ctx context.Context, std streams) (err error) {
 			return err
 		}
 		r.SetBasicAuth(login, "changeit")
+
 		reply, err := transport.RoundTrip(r)
 		if err != nil {
 			return fmt.Errorf("check for default passwords: %w", err)
 		}
 		_ = reply.Body.Close()
+
 		if reply.StatusCode != http.StatusUnauthorized {
 			return fmt.Errorf("the user %s in %s still has the default password, and other machines can connect to this server: change the "+
 				"password while the server listens on 127.0.0.1, or allow it with --insecure", login, s.DB)

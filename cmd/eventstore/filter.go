@@ -11,7 +11,7 @@ import (
 	"github.com/goeventstore/eventstore/internal/protocol/index"
 )
 
-// filters has the flags that select events.
+// filters holds the flags that filter events by type or stream.
 type filters struct {
 	FilterType   []string `placeholder:"PREFIX" help:"Print only events whose type starts with PREFIX. Can be repeated."`
 	FilterStream []string `placeholder:"PREFIX" help:"Print only events whose stream starts with PREFIX. Requires '$$all'. Can be repeated."`
@@ -27,7 +27,7 @@ func (f *filters) checkFilters(stream string) error {
 	return nil
 }
 
-// filter returns the filter of the flags. It is zero without them.
+// filter builds an event filter from the flags. It returns the zero Filter if none is set.
 func (f *filters) filter() eventstore.Filter {
 	switch {
 	case len(f.FilterType) > 0:
@@ -38,7 +38,7 @@ func (f *filters) filter() eventstore.Filter {
 	return eventstore.Filter{}
 }
 
-// view has the flags that read and tail share.
+// view holds the flags that read and tail share.
 type view struct {
 	filters `embed:""`
 
@@ -48,23 +48,23 @@ type view struct {
 	output `embed:""`
 }
 
-// source is what a command reads.
+// source describes which events read or tail prints: a stream, and the filters to apply to it.
 type source struct {
 	stream string
-	where  eventstore.Filter // what a server can apply, to $all only; may be zero
-	local  eventstore.Filter // what the command applies; may be zero
+	where  eventstore.Filter // server-side filter, only for $all; may be zero
+	local  eventstore.Filter // client-side filter; may be zero
 
 	noLinks, noSystem bool
 }
 
-// source returns what the flags select from a stream. The name of an index stands for $all with this index as its filter.
+// source combines a stream name with the filter flags. An index is read as $all, with the index name as the filter.
 func (v *view) source(stream string) source {
 	s := source{stream: stream, local: v.filter(), noLinks: v.NoLinks, noSystem: v.NoSystem}
 	switch {
 	case index.IsName(stream):
 		s.stream, s.where = eventstore.AllStreams, eventstore.StreamPrefix(stream)
 	case stream != eventstore.AllStreams:
-	case s.local.IsZero() && v.NoSystem: // the server then sends less
+	case s.local.IsZero() && v.NoSystem: // filtering on the server saves traffic
 		s.where = eventstore.ExcludeSystemEvents()
 	default:
 		s.where, s.local = s.local, eventstore.Filter{}
@@ -72,29 +72,34 @@ func (v *view) source(stream string) source {
 	return s
 }
 
-// dropsLinks reports whether no link is printed, so that none has to be resolved. Servers up to 5.0 refuse a page of $all if the
-// user may not read the target of one link.
+// dropsLinks reports whether the flags exclude every link in $all, so that links need not be resolved. Resolving them
+// can fail: servers up to 5.0 reject a whole page if the user may not read one link's target.
 func (s source) dropsLinks() bool {
 	return s.stream == eventstore.AllStreams && (s.noLinks || s.noSystem)
 }
 
+// picks reports whether e passes the client-side filters.
 func (s source) picks(e *eventstore.ResolvedEvent) bool {
 	isRawLink := e.All && e.Original().Type == "$>"
 	isLink := e.Link != nil || isRawLink
 	if s.noLinks && isLink {
 		return false
 	}
-	judged := printedEvent(e) // so that a stream such as $ce-account keeps its events
+
+	// Outside $all, apply --no-system to the link's target. Otherwise, it would hide everything in a stream such as
+	// $ce-account.
+	judged := printedEvent(e)
 	if e.All {
 		judged = e.Original()
 	}
 	if s.noSystem && (strings.HasPrefix(judged.Type, "$") || strings.HasPrefix(judged.Stream, "$")) {
 		return false
 	}
+
 	return s.local.IsZero() || s.local.Match(printedEvent(e))
 }
 
-// events reads at most count events. A count of 0 is no limit.
+// events reads up to count events that pass the filters. A count of 0 means no limit.
 func (s source) events(
 	ctx context.Context, c *eventstore.Client, from eventstore.Checkpoint, count int64, opts ...eventstore.ReadOption,
 ) iter.Seq2[eventstore.ResolvedEvent, error] {
@@ -104,12 +109,14 @@ func (s source) events(
 	if s.dropsLinks() {
 		opts = append(opts, eventstore.RawLinks())
 	}
+
 	if s.local.IsZero() && !s.noLinks && !s.noSystem {
 		if count > 0 {
 			opts = append(opts, eventstore.Limit(count))
 		}
 		return c.ReadStream(ctx, s.stream, from, opts...)
 	}
+
 	return func(yield func(eventstore.ResolvedEvent, error) bool) {
 		left := count
 		for e, err := range c.ReadStream(ctx, s.stream, from, opts...) {

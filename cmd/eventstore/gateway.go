@@ -27,13 +27,13 @@ type gatewayCommand struct {
 	Insecure         bool   `help:"Allow connections from other machines without TLS."`
 }
 
-// Help is called by kong. It is the text below the summary.
+// Help returns the text that kong prints below the command's summary.
 func (*gatewayCommand) Help() string {
 	return "The gateway prints its address when it is ready. Clients connect to it as they would to a standalone server, " +
 		"or discover it through --gossip. Each client sends its own credentials. Transactions are not supported."
 }
 
-// Validate is called by kong. An error says that the command line is wrong.
+// Validate is called by kong, which reports any error as a usage error.
 func (c *gatewayCommand) Validate() error {
 	host, port, err := splitListenAddress(c.Listen)
 	_, _, gossipErr := splitListenAddress(c.Gossip)
@@ -53,9 +53,10 @@ func (c *gatewayCommand) Validate() error {
 			"use an address such as 127.0.0.1:%s, or allow it with --insecure", c.Listen, port)
 	case c.MaxConnections < 1 || c.MaxSubscriptions < 1:
 		return fmt.Errorf("--max-connections and --max-subscriptions must be at least 1, got %d and %d", c.MaxConnections, c.MaxSubscriptions)
-	case c.Connect == "": // kong reports that later
+	case c.Connect == "": // kong reports the missing flag later
 		return nil
 	}
+
 	if _, err := gateway.New(gateway.Config{Target: c.Connect}); err != nil {
 		return fmt.Errorf("--connect: %w", err)
 	}
@@ -69,7 +70,7 @@ func splitListenAddress(addr string) (host, port string, err error) {
 	return host, port, err
 }
 
-// Run runs the gateway until ctx ends.
+// Run runs the gateway until ctx is done.
 func (c *gatewayCommand) Run(ctx context.Context, std streams) error {
 	log := logger(c.Log, std.err, slog.LevelInfo)
 	secure, err := loadCertificate(c.TLSCert, c.TLSKey, log)
@@ -80,6 +81,7 @@ func (c *gatewayCommand) Run(ctx context.Context, std streams) error {
 	if secure != nil {
 		scheme = "tls"
 	}
+
 	cfg := gateway.Config{
 		Target: c.Connect, MaxConnections: c.MaxConnections, MaxSubscriptions: c.MaxSubscriptions, TLS: secure, Logger: log,
 		AdvertiseHost: c.Advertise, AdvertisePort: int(c.AdvertiseTCP),
@@ -90,6 +92,7 @@ func (c *gatewayCommand) Run(ctx context.Context, std streams) error {
 		}
 		defer cfg.Gossip.Close() //nolint:errcheck // Serve has closed it, unless the start has failed
 	}
+
 	g, err := gateway.New(cfg)
 	if err == nil {
 		err = g.Check(ctx)
@@ -97,10 +100,12 @@ func (c *gatewayCommand) Run(ctx context.Context, std streams) error {
 	if err != nil {
 		return fmt.Errorf("--connect: %w", err)
 	}
+
 	l, err := new(net.ListenConfig).Listen(context.WithoutCancel(ctx), "tcp", c.Listen)
 	if err != nil {
 		return fmt.Errorf("--listen: %w", err)
 	}
+
 	addresses := fmt.Sprintf("%s://%s\n", scheme, l.Addr())
 	if cfg.Gossip != nil {
 		addresses += fmt.Sprintf("discover://%s\n", cfg.Gossip.Addr())
@@ -108,5 +113,6 @@ func (c *gatewayCommand) Run(ctx context.Context, std streams) error {
 	if _, err := fmt.Fprint(std.out, addresses); err != nil {
 		return errors.Join(err, l.Close())
 	}
+
 	return g.Serve(ctx, l)
 }

@@ -26,7 +26,7 @@ type groupCommands struct {
 	Discard discardParked `cmd:"" help:"Discard parked messages of a group without redelivering them."`
 }
 
-// oneGroup has the arguments of a command for one group.
+// oneGroup holds the arguments that identify a group.
 type oneGroup struct {
 	httpConnection `embed:""`
 
@@ -36,18 +36,22 @@ type oneGroup struct {
 
 func (g *oneGroup) String() string { return fmt.Sprintf("the group %q of %q", g.Group, g.Stream) }
 
-// tcpLimit is how long a command about groups waits for a TCP connection that it can do without.
+// tcpLimit is the timeout for the optional TCP connection of a groups command. If it expires, the command continues
+// without that connection.
 const tcpLimit = 2 * time.Second
 
-// withGroups is withLeader with an Admin that can also read the streams of groups. An Admin connects by itself, but with
-// --http it does not know the TCP address, which servers before version 20 need.
+// withGroups calls f with an HTTP client for the leader that can also read the internal streams of groups.
+//
+// Servers before version 20 need TCP for those reads, and the HTTP client cannot derive the TCP address from --http. In
+// that case, withGroups opens the connection for it, if possible.
 func (c *httpConnection) withGroups(ctx context.Context, std streams, f func(*admin.Admin) error) error {
 	return c.withLeader(ctx, std, func(a *admin.Admin) error {
-		// The built-in target can be another server than that of --http.
+		// If the user gave only --http, do not connect to the default address. It may belong to a different server.
 		builtIn := c.Connect == "" && os.Getenv(urlVariable) == "" && c.target.Addr == "127.0.0.1:1113"
 		if c.httpURL == "" || builtIn || strings.HasSuffix(a.URL(), "://"+c.target.Addr) {
 			return f(a)
 		}
+
 		limited, cancel := context.WithTimeout(ctx, tcpLimit)
 		defer cancel()
 		client, err := c.connect(limited, std)
@@ -58,7 +62,7 @@ func (c *httpConnection) withGroups(ctx context.Context, std streams, f func(*ad
 	})
 }
 
-// withGroup calls f with the present state of the group.
+// withGroup fetches the group's current state and passes it to f.
 func (g *oneGroup) withGroup(ctx context.Context, std streams, f func(*admin.Admin, *admin.Group) error) error {
 	return g.withGroups(ctx, std, func(a *admin.Admin) error {
 		group, err := a.Group(ctx, g.Stream, g.Group)
@@ -77,13 +81,16 @@ type deleteGroup struct {
 // Validate is called by kong.
 func (d *deleteGroup) Validate() error { return d.checkWith(d.HTTP) }
 
-// isMissing reports whether the HTTP API lists the groups without this one. The TCP protocol has no such request, and
-// real servers give 404 also for a group that exists, if its name has a slash.
+// isMissing reports whether the group is known not to exist. It asks over HTTP, because the TCP protocol cannot look up
+// groups, and returns false if that fails.
 func (d *deleteGroup) isMissing(ctx context.Context, std streams) bool {
 	a, err := d.leader(ctx, std)
 	if err != nil {
 		return false
 	}
+
+	// List the stream's groups instead of fetching this group. Real servers return 404 for an existing group if its
+	// name contains a slash.
 	groups, err := a.GroupsOf(ctx, d.Stream)
 	return err == nil && !slices.ContainsFunc(groups, func(g admin.Group) bool { return g.Name == d.Group })
 }
@@ -94,6 +101,7 @@ func (d *deleteGroup) Run(ctx context.Context, std streams) error {
 		if !d.Yes && d.isMissing(ctx, std) {
 			return fmt.Errorf("%s does not exist: see eventstore groups list", &d.oneGroup)
 		}
+
 		parked, err := extentOf(ctx, c, admin.ParkedStream(d.Stream, d.Group))
 		amount := counted(parked.Events(), "parked message")
 		if errors.Is(err, eventstore.ErrAccessDenied) {
@@ -101,6 +109,7 @@ func (d *deleteGroup) Run(ctx context.Context, std streams) error {
 		} else if err != nil && !errors.Is(err, eventstore.ErrStreamNotFound) {
 			return err
 		}
+
 		if err := d.confirm(ctx, std, "delete %s with its checkpoint and %s", &d.oneGroup, amount); err != nil {
 			return err
 		}

@@ -26,13 +26,14 @@ func (l *listParked) Validate() error {
 	return l.check()
 }
 
-// Run prints the parked messages or their reasons. It says if there are more.
+// Run prints the parked messages or their reasons, and reports on standard error if the list is incomplete.
 func (l *listParked) Run(ctx context.Context, std streams) error {
 	return l.withGroup(ctx, std, func(a *admin.Admin, g *admin.Group) error {
 		show, what := l.printMessages, "are the newest"
 		if l.ByReason {
 			show, what = l.printReasons, "reasons cover"
 		}
+
 		shown, err := show(ctx, std, a)
 		if all, _ := g.Parked(); err == nil && all > shown {
 			_, _ = fmt.Fprintf(std.err, "These %s %d of %d parked messages.\n", what, shown, all)
@@ -50,7 +51,7 @@ func (l *listParked) printMessages(ctx context.Context, std streams, a *admin.Ad
 		Reason       string    `json:"reason"`
 		ParkedNumber int64     `json:"parkedNumber"`
 	}
-	type row struct { // the reason can be long, so it is last
+	type row struct { // in a table, the reason comes last because it can be long
 		ParkedNumber int64     `json:"parkedNumber"`
 		Stream       string    `json:"stream"`
 		Number       int64     `json:"number"`
@@ -58,10 +59,12 @@ func (l *listParked) printMessages(ctx context.Context, std streams, a *admin.Ad
 		Parked       time.Time `json:"parked"`
 		Reason       string    `json:"reason"`
 	}
+
 	parked, err := a.Parked(ctx, l.Stream, l.Group, l.Count)
 	if err != nil {
 		return 0, err
 	}
+
 	rows := make([]any, len(parked))
 	for i, m := range parked {
 		if l.isTable(std) {
@@ -82,10 +85,12 @@ func (l *listParked) printReasons(ctx context.Context, std streams, a *admin.Adm
 		LastParked   time.Time `json:"lastParked,omitzero"`
 		Reason       string    `json:"reason"`
 	}
+
 	reasons, err := a.ParkedByReason(ctx, l.Stream, l.Group)
 	if err != nil {
 		return 0, err
 	}
+
 	rows := make([]row, min(len(reasons), l.Count))
 	for i := range rows {
 		r := &reasons[i]
@@ -95,9 +100,11 @@ func (l *listParked) printReasons(ctx context.Context, std streams, a *admin.Adm
 	return messages, printRows(l.output, std, rows...)
 }
 
-// countUpTo returns how many parked messages have a parked number of at most last, which must be that of a message.
+// countUpTo counts the parked messages up to and including the parked number last. It fails if no parked message has
+// that number.
 func (g *oneGroup) countUpTo(ctx context.Context, a *admin.Admin, last int64) (int64, error) {
-	// A message that is parked between the two requests makes the result too large, and never too small.
+	// The order of these two requests matters. If a message is parked between them, the count comes out too high, but
+	// never too low.
 	newest, err := a.Parked(ctx, g.Stream, g.Group, 1)
 	if err != nil {
 		return 0, err
@@ -106,6 +113,7 @@ func (g *oneGroup) countUpTo(ctx context.Context, a *admin.Admin, last int64) (i
 	if err != nil {
 		return 0, err
 	}
+
 	if len(newest) == 0 || all == 0 {
 		return 0, fmt.Errorf("%s has no parked messages", g)
 	}
@@ -132,9 +140,11 @@ func (r *replayParked) Run(ctx context.Context, std streams) error {
 			_, _ = fmt.Fprintln(std.err, "Warning: no worker is connected. The server keeps replayed messages only in memory, "+
 				"so a restart, an election or an update of the group loses them. Start a worker first.")
 		}
+
 		if r.UpTo == nil {
 			return r.replayAll(ctx, std, a)
 		}
+
 		if err := checkReplaysPart(ctx, a); err != nil {
 			return err
 		}
@@ -142,6 +152,7 @@ func (r *replayParked) Run(ctx context.Context, std streams) error {
 		if err != nil {
 			return err
 		}
+
 		amount := counted(n, "parked message")
 		if err := r.confirm(ctx, std, "replay %s, up to parked number %d, to %s", amount, *r.UpTo, &r.oneGroup); err != nil {
 			return err
@@ -150,7 +161,8 @@ func (r *replayParked) Run(ctx context.Context, std streams) error {
 	})
 }
 
-// checkReplaysPart refuses --up-to for an old server before the user is asked.
+// checkReplaysPart returns an error if the server is too old for --up-to. Checking early avoids asking the user to
+// confirm a replay that cannot work.
 func checkReplaysPart(ctx context.Context, a *admin.Admin) error {
 	info, err := a.Info(ctx)
 	var major int
@@ -160,12 +172,13 @@ func checkReplaysPart(ctx context.Context, a *admin.Admin) error {
 	return err
 }
 
-// replayAll fails if more messages are parked while the user is asked.
+// replayAll replays all parked messages after asking for confirmation. It fails if more messages were parked while the
+// user was deciding.
 func (r *replayParked) replayAll(ctx context.Context, std streams, a *admin.Admin) error {
 	parked, err := a.ParkedCount(ctx, r.Stream, r.Group)
 	amount, counts := counted(parked, "parked message"), err == nil
 	switch {
-	case errors.Is(err, eventstore.ErrAccessDenied): // operators may replay them
+	case errors.Is(err, eventstore.ErrAccessDenied): // operators may replay parked messages but not count them
 		amount = "all parked messages (only administrators can count them)"
 	case err != nil:
 		return err
@@ -173,9 +186,11 @@ func (r *replayParked) replayAll(ctx context.Context, std streams, a *admin.Admi
 		_, _ = fmt.Fprintln(std.err, "The group has no parked messages.")
 		return nil
 	}
+
 	if err := r.confirm(ctx, std, "replay %s to %s", amount, &r.oneGroup); err != nil {
 		return err
 	}
+
 	if counts && !r.Yes {
 		if now, err := a.ParkedCount(ctx, r.Stream, r.Group); err != nil {
 			return err
@@ -183,6 +198,7 @@ func (r *replayParked) replayAll(ctx context.Context, std streams, a *admin.Admi
 			return fmt.Errorf("nothing was replayed because the group now has %s: run the command again", counted(now, "parked message"))
 		}
 	}
+
 	return std.doneUnless(a.ReplayParked(ctx, r.Stream, r.Group), "Replayed %s to %s", amount, &r.oneGroup)
 }
 
@@ -193,13 +209,15 @@ type discardParked struct {
 	UpTo int64 `required:"" placeholder:"N" help:"Discard the message with parked number N and all older ones."`
 }
 
-// Run discards parked messages. Those that are parked while the user is asked have higher numbers, and stay.
+// Run discards parked messages. Messages that are parked during the confirmation prompt have higher numbers, so they
+// are kept.
 func (d *discardParked) Run(ctx context.Context, std streams) error {
 	return d.withGroup(ctx, std, func(a *admin.Admin, _ *admin.Group) error {
 		n, err := d.countUpTo(ctx, a, d.UpTo)
 		if err != nil {
 			return err
 		}
+
 		amount := counted(n, "parked message")
 		if err := d.confirm(ctx, std, "discard %s of %s, up to parked number %d, without redelivery", amount, &d.oneGroup, d.UpTo); err != nil {
 			return err

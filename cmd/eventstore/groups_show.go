@@ -11,13 +11,13 @@ import (
 	"github.com/goeventstore/eventstore/persistent"
 )
 
-// groupState is the progress of a group in JSON.
+// groupState is a group's progress as it appears in JSON output.
 type groupState struct {
 	Status          string    `json:"status"`
 	Consumers       int       `json:"consumers"`
 	Lag             int64     `json:"lag"`
 	InFlight        int       `json:"inFlight"`
-	Parked          *int64    `json:"parked,omitempty"` // nil if the user may not count them
+	Parked          *int64    `json:"parked,omitempty"` // nil if the user lacks permission to count parked messages
 	LagIsLowerBound bool      `json:"lagIsLowerBound"`
 	LagAtMost       *int64    `json:"lagAtMost,omitempty"`
 	Checkpoint      string    `json:"checkpoint,omitempty"`
@@ -32,6 +32,7 @@ func stateOfGroup(g *admin.Group) groupState {
 		}
 		return &n
 	}
+
 	s := groupState{
 		Status: g.Status, Consumers: g.Connections, Lag: g.Lag(), InFlight: g.InFlight, Parked: ifKnown(g.Parked()),
 		LagIsLowerBound: g.LagIsLowerBound(), LagAtMost: ifKnown(g.LagAtMost()), OldestWaiting: g.OldestWaiting, Filter: g.Filter,
@@ -44,7 +45,8 @@ func stateOfGroup(g *admin.Group) groupState {
 
 func (s *groupState) lagText() string { return lagText(s.Lag, s.LagIsLowerBound, s.LagAtMost) }
 
-// lagText returns a lag for a table, such as "7", "510+" or "510 to 9000". atMost is nil if it is not known.
+// lagText formats a lag for a table, such as "7", "510+" or "510 to 9000". atMost is the upper bound, or nil if
+// unknown.
 func lagText(lag int64, isLowerBound bool, atMost *int64) string {
 	switch {
 	case !isLowerBound:
@@ -79,6 +81,7 @@ func (l *listGroups) Run(ctx context.Context, std streams) error {
 		Parked     *int64 `json:"parked"`
 		Checkpoint string `json:"checkpoint"`
 	}
+
 	return l.withGroups(ctx, std, func(a *admin.Admin) (err error) {
 		var groups []admin.Group
 		if l.Stream == "" {
@@ -89,6 +92,7 @@ func (l *listGroups) Run(ctx context.Context, std streams) error {
 		if err != nil {
 			return err
 		}
+
 		rows := make([]any, len(groups))
 		for i := range groups {
 			g := &groups[i]
@@ -102,7 +106,7 @@ func (l *listGroups) Run(ctx context.Context, std streams) error {
 	})
 }
 
-// shownSettings are the settings of a group, with the names and values of their flags.
+// shownSettings holds a group's settings for printing, with the same names and value formats as the flags.
 type shownSettings struct {
 	Stream          string              `json:"stream"`
 	Group           string              `json:"group"`
@@ -120,7 +124,7 @@ type shownSettings struct {
 	CheckpointMax   int                 `json:"checkpointMax"`
 }
 
-// shownConsumer is a client that has joined a group.
+// shownConsumer describes a connected consumer in the output of groups info.
 type shownConsumer struct {
 	Address   string `json:"address"`
 	User      string `json:"user"`
@@ -146,6 +150,7 @@ func (i *groupInfo) Run(ctx context.Context, std streams) error {
 		for n, c := range g.Consumers {
 			consumers[n] = shownConsumer{c.From, c.User, c.InFlight, c.Slots, c.Processed}
 		}
+
 		if i.isTable(std) {
 			return i.printTables(std, &settings, &state, consumers)
 		}
@@ -162,6 +167,7 @@ func (i *groupInfo) printTables(std streams, settings *shownSettings, s *groupSt
 	if err := printRecord(i.output, std, *settings); err != nil {
 		return err
 	}
+
 	_, _ = fmt.Fprintln(std.out)
 	err := printRecord(i.output, std, struct {
 		Status        string    `json:"status"`
@@ -176,6 +182,7 @@ func (i *groupInfo) printTables(std streams, settings *shownSettings, s *groupSt
 	if err != nil || len(consumers) == 0 {
 		return err
 	}
+
 	_, _ = fmt.Fprintln(std.out)
 	return printRows(i.output, std, consumers...)
 }

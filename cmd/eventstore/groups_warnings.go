@@ -10,12 +10,13 @@ import (
 	"github.com/goeventstore/eventstore"
 )
 
-// withGroupWarnings returns an option with which the warnings of package persistent go to the standard error.
+// withGroupWarnings returns a client option that prints warnings from package persistent to standard error.
 func withGroupWarnings(std streams) eventstore.Option {
 	return eventstore.WithLogger(slog.New(groupWarnings{to: std.err}))
 }
 
-// groupWarnings prints the warnings that name a group as sentences, and discards all other records.
+// groupWarnings is a log handler that prints warnings about groups as plain sentences. It discards all other log
+// records.
 type groupWarnings struct {
 	to      io.Writer
 	ofGroup bool

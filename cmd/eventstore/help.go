@@ -6,13 +6,15 @@ import (
 	"github.com/alecthomas/kong"
 )
 
-// help is the command help. It never runs, because translateHelp replaces it with --help.
+// help declares the help command so that kong lists it. It never runs, because translateHelp rewrites it to --help.
 type help struct {
 	Command []string `arg:"" optional:"" help:"Command to show help for, such as read or streams delete."`
 }
 
-// translateHelp returns the arguments that kong gets for help, --version, no argument, and a group of commands without one
-// of them. The last is an incomplete command line.
+// translateHelp rewrites requests for help or the version into a form that kong understands. "help" and an empty
+// command line become --help, and --version becomes the version command.
+//
+// A command that lacks its subcommand, such as "eventstore groups", also gets --help, and is reported as incomplete.
 func translateHelp(node *kong.Node, args []string) (translated []string, incomplete bool) {
 	switch {
 	case len(args) == 0:
@@ -20,6 +22,7 @@ func translateHelp(node *kong.Node, args []string) (translated []string, incompl
 	case args[0] == "--version":
 		return slices.Concat([]string{"version"}, args[1:]), false
 	}
+
 	for i, arg := range args {
 		if arg == "help" {
 			return slices.Concat(args[:i], args[i+1:], []string{"--help"}), false

@@ -13,26 +13,28 @@ import (
 	"unicode/utf8"
 )
 
-// maxLine limits the memory for a line, or for a value on several lines. A frame of the protocol is not larger either.
+// maxLine caps the size of one JSON value in the input, even if it spans several lines, to bound memory use. The
+// protocol does not allow larger frames anyway.
 const maxLine = 64 << 20
 
 var errLongLine = fmt.Errorf("the line is longer than %d MiB", maxLine>>20)
 
-// lineReader reads JSON Lines, also after a formatter has spread each value over several lines or put all into an array.
-// It only finds the ends of values. The caller checks that they are JSON.
+// lineReader splits its input into JSON values. It accepts JSON Lines, even after a formatter has spread the values
+// over several lines or wrapped them in an array. It only finds where each value ends, so the caller must validate the
+// JSON.
 type lineReader struct {
 	in     *bufio.Reader
-	arrays bool // an array stands for its elements; otherwise it is a value
+	arrays bool // return the elements of a top-level array instead of the whole array
 
-	number  int    // of the line on which the last value begins, or at which next has failed
-	breaks  int    // line breaks before rest
-	rest    []byte // the unread part of a line, or of a piece of a long line
+	number  int    // line number where the latest value starts, or where reading failed
+	breaks  int    // number of line breaks consumed so far
+	rest    []byte // unread part of the current line, or of the current chunk of a long line
 	inArray bool
 	value   []byte
 }
 
-// next returns the next value, or io.EOF. Valid JSON on several lines loses its white space.
-// The result is valid until the next call.
+// next returns the next value, or io.EOF at the end of the input. Valid JSON that spans several lines is compacted. The
+// result is valid only until the next call.
 func (r *lineReader) next() ([]byte, error) {
 	err := r.skipSeparators()
 	r.number = r.breaks + 1
@@ -42,14 +44,17 @@ func (r *lineReader) next() ([]byte, error) {
 	case err != nil:
 		return nil, err
 	}
-	// The usual case needs no scan.
+
+	// Fast path: the line holds a single object, so there is no need to scan it.
 	if line := bytes.TrimSpace(r.rest); !r.inArray && line[0] == '{' && line[len(line)-1] == '}' && r.rest[len(r.rest)-1] == '\n' {
 		r.advance(len(r.rest))
 		return line, nil
 	}
+
 	if err := r.scanValue(); err != nil && !errors.Is(err, io.EOF) {
 		return nil, err
 	}
+
 	value := bytes.TrimRightFunc(r.value, isBlank)
 	var line bytes.Buffer
 	switch {
@@ -61,14 +66,15 @@ func (r *lineReader) next() ([]byte, error) {
 	return line.Bytes(), nil
 }
 
-// isBlank reports whether a character may be between values. Some programs of Windows end a file with Ctrl-Z.
+// isBlank reports whether c can be skipped between JSON values. This includes Ctrl-Z, which some Windows programs write
+// at the end of a file.
 func isBlank(c rune) bool { return unicode.IsSpace(c) || c == '\uFEFF' || c == '\x1a' }
 
-// fill reads the next piece if rest is empty.
+// fill reads the next line into r.rest, or the next chunk of a long line. It does nothing while r.rest has unread data.
 func (r *lineReader) fill() (err error) {
 	if len(r.rest) == 0 {
 		if r.rest, err = r.in.ReadSlice('\n'); len(r.rest) > 0 {
-			return nil // in repeats its error
+			return nil // a read error is returned again by the next read
 		}
 	}
 	return err
@@ -81,7 +87,7 @@ func (r *lineReader) advance(n int) {
 	r.rest = r.rest[n:]
 }
 
-// skip moves to the next character that is not blank.
+// skip consumes input up to the first character for which blank returns false.
 func (r *lineReader) skip(blank func(rune) bool) error {
 	for {
 		if err := r.fill(); err != nil {
@@ -93,7 +99,8 @@ func (r *lineReader) skip(blank func(rune) bool) error {
 	}
 }
 
-// skipSeparators moves to the beginning of the next value.
+// skipSeparators advances to the start of the next value, past whitespace and the brackets and commas of an enclosing
+// array.
 func (r *lineReader) skipSeparators() error {
 	for {
 		if err := r.skip(isBlank); err != nil {
@@ -109,8 +116,8 @@ func (r *lineReader) skipSeparators() error {
 	}
 }
 
-// scanValue copies a value to r.value, without the indentation of its lines. The value also ends at a line break after which
-// it cannot be valid, so that a line that was cut off does not hold back the rest of the input.
+// scanValue copies the next JSON value to r.value, dropping the indentation of its lines. It also stops at a line break
+// if what follows cannot continue the value. Otherwise, one truncated line would swallow the rest of the input.
 func (r *lineReader) scanValue() error {
 	r.value = r.value[:0]
 	var s nesting
@@ -120,16 +127,19 @@ func (r *lineReader) scanValue() error {
 			return errLongLine
 		}
 		r.value = append(r.value, r.rest[:n]...)
+
 		lineEnds := n > 0 && r.rest[n-1] == '\n'
 		if r.advance(n); len(r.rest) > 0 || lineEnds && (s.depth <= 0 || s.inString) {
 			return nil
 		}
+
 		if !lineEnds {
 			if err := r.fill(); err != nil {
 				return err
 			}
 			continue
 		}
+
 		if err := r.skip(unicode.IsSpace); err != nil {
 			return err
 		}
@@ -139,14 +149,15 @@ func (r *lineReader) scanValue() error {
 	}
 }
 
-// nesting is the state of a scan through a JSON value.
+// nesting tracks brackets and strings while a JSON value is scanned, to find where the value ends.
 type nesting struct {
 	depth             int
 	inString, escaped bool
-	last              byte // outside of strings, and not white space
+	last              byte // most recent byte that is neither whitespace nor inside a string
 }
 
-// scan returns how many bytes of b belong to the value. These are all, unless an element of an array ends in b.
+// scan consumes b and returns how many of its bytes belong to the current value. The result is len(b), unless the value
+// is an array element that ends within b.
 func (s *nesting) scan(b []byte, isElement bool) int {
 	for i, c := range b {
 		switch {
@@ -170,29 +181,33 @@ func (s *nesting) scan(b []byte, isElement bool) int {
 	return len(b)
 }
 
-// inputLine is a value of the standard input, or the error that ends it. At the end that is io.EOF.
+// inputLine is one JSON value read from standard input, or the error that stopped the reading. At the end of the input,
+// err is io.EOF.
 type inputLine struct {
 	number int
 	text   []byte
 	err    error
 }
 
-// readLines sends the values of r until it has sent an error or ctx ends. The goroutine may wait for a terminal until the
-// process ends, because an interrupt does not end a read.
+// readLines reads JSON values from r in a goroutine and sends them on the returned channel. It stops after sending an
+// error, or when ctx is done. A read from a terminal cannot be interrupted, so the goroutine may live until the process
+// exits.
 func readLines(ctx context.Context, r io.Reader, arrays bool) <-chan inputLine {
 	lines := make(chan inputLine)
 	go func() {
 		u := newUnpacker(ctx)
 		text, err := u.text(r)
 		reader := lineReader{in: text, arrays: arrays, number: 1}
+
 		for {
 			var value []byte
 			if err == nil {
 				value, err = reader.next()
 			}
-			if errors.Is(err, io.EOF) && u.ignored > 0 { // they may be events
+			if errors.Is(err, io.EOF) && u.ignored > 0 { // fail, because the skipped bytes may be events
 				err = fmt.Errorf("%s after the end of the gzip or tar data cannot be read", counted(u.ignored, "byte"))
 			}
+
 			select {
 			case lines <- inputLine{reader.number, bytes.Clone(value), err}:
 			case <-ctx.Done():
@@ -206,7 +221,7 @@ func readLines(ctx context.Context, r io.Reader, arrays bool) <-chan inputLine {
 	return lines
 }
 
-// checkEncoding returns an error that names the encoding of a line if it is not UTF-8.
+// checkEncoding returns an error if line is not UTF-8. The error names the likely encoding.
 func checkEncoding(line []byte) error {
 	switch {
 	case bytes.HasPrefix(line, []byte("\xFF\xFE")), bytes.HasPrefix(line, []byte("\xFE\xFF")):

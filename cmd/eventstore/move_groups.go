@@ -7,8 +7,8 @@ import (
 	"github.com/goeventstore/eventstore/admin"
 )
 
-// knownAdmin returns a client for the HTTP API of the target of a copy, which tells whether its projections run. It returns
-// nil if the address would be a guess.
+// knownAdmin returns an HTTP client for the target of a copy, which the copy uses to check whether projections are
+// running there. It returns nil if the HTTP address would have to be guessed.
 func (r *remote) knownAdmin(ctx context.Context, std streams, c *eventstore.Client) *admin.Admin {
 	if r.httpURL == "" && !c.Transport().GRPC() {
 		return nil

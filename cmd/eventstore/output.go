@@ -14,7 +14,7 @@ import (
 	"unicode/utf8"
 )
 
-// output has the flag of the commands that print tables.
+// output holds the --output flag of commands that print tables.
 type output struct {
 	Output string `short:"o" enum:"auto,table,json" default:"auto" placeholder:"FORMAT" help:"Output format: table, or json for one JSON object per line (default: table on a terminal, otherwise json)."`
 }
@@ -23,21 +23,22 @@ func (o output) isTable(std streams) bool {
 	return o.Output == "table" || o.Output != "json" && std.outTerminal
 }
 
-// outputBuffer is the size of the buffer of commands that print much. Each write to the standard output starts a
-// goroutine (see program.AbandonAfter), which with 4 KiB would make read 15% slower.
+// outputBuffer is the buffer size for commands that print a lot. Each write to standard output starts a goroutine, so
+// small writes are costly: a 4 KiB buffer makes the read command 15% slower.
 const outputBuffer = 16 << 10
 
-// tableRows is how many rows a table keeps in memory to align them.
+// tableRows is how many rows a table buffers to align its columns before it prints them.
 const tableRows = 1000
 
-// table prints rows. A row is a struct whose fields have json tags. The tags are also the names of the columns.
+// table prints rows as aligned text or as JSON Lines. Each row is a struct, whose json tags also provide the column
+// headings.
 type table struct {
-	json *json.Encoder     // nil for text
-	text *tabwriter.Writer // nil for JSON
+	json *json.Encoder     // nil when printing text
+	text *tabwriter.Writer // nil when printing JSON
 	rows int
 }
 
-// table returns a table on the standard output. The caller must flush it.
+// table returns a table that prints to standard output in the selected format. The caller must flush it.
 func (o output) table(std streams) *table {
 	if o.isTable(std) {
 		return &table{text: tabwriter.NewWriter(std.out, 0, 0, 2, ' ', 0)}
@@ -56,12 +57,13 @@ func printRows[Row any](o output, std streams, rows ...Row) error {
 	return t.flush()
 }
 
-// printRecord prints one row. As a table it has a line for each field.
+// printRecord prints a single row. In table format, each field goes on its own line.
 func printRecord(o output, std streams, row any) error {
 	t := o.table(std)
 	if t.json != nil {
 		return t.add(row)
 	}
+
 	names, cells := columns(row)
 	for i, name := range names {
 		if _, err := fmt.Fprintf(t.text, "%s\t%s\n", name, cells[i]); err != nil {
@@ -83,11 +85,13 @@ func (t *table) add(row any) error {
 	if t.json != nil {
 		return t.json.Encode(row)
 	}
+
 	names, cells := columns(row)
 	text := strings.Join(cells, "\t") + "\n"
 	if t.rows == 0 {
 		text = strings.Join(names, "\t") + "\n" + text
 	}
+
 	_, err := io.WriteString(t.text, text)
 	if t.rows++; err == nil && t.rows%tableRows == 0 {
 		return t.flush()
@@ -115,11 +119,12 @@ func heading(tag string) string {
 	return b.String()
 }
 
-// cell returns the text of a value in a table. A value that is missing is a hyphen.
+// cell formats a value for a table. A nil or empty value is shown as a hyphen.
 func cell(v reflect.Value) string {
 	if v = reflect.Indirect(v); !v.IsValid() {
 		return "-"
 	}
+
 	text := fmt.Sprint(v.Interface())
 	switch value := v.Interface().(type) {
 	case time.Time:
@@ -133,6 +138,7 @@ func cell(v reflect.Value) string {
 	case float64:
 		text = strconv.FormatFloat(value, 'f', -1, 64)
 	}
+
 	if text == "" {
 		return "-"
 	}
@@ -147,8 +153,8 @@ func counted(n int64, thing string) string {
 	return fmt.Sprint(n, " ", thing)
 }
 
-// printable returns text with escapes such as \x1b for all that a terminal may take for a command: control characters,
-// changes of the direction of writing, and bytes that are not UTF-8.
+// printable makes text safe to print on a terminal. It replaces control characters, bidirectional text controls and
+// invalid UTF-8 with escapes such as \x1b, so that the terminal cannot interpret them as commands.
 func printable(text string) string {
 	var b strings.Builder
 	for text != "" {
@@ -163,18 +169,18 @@ func printable(text string) string {
 	return b.String()
 }
 
-// newEncoder returns an encoder for lines of JSON that are safe on a terminal.
+// newEncoder returns a JSON encoder whose output is safe to print on a terminal.
 func newEncoder(w io.Writer) *json.Encoder {
 	e := json.NewEncoder(escapingWriter{w})
 	e.SetEscapeHTML(false)
 	return e
 }
 
-// escapingWriter escapes the control characters in JSON that the json package leaves as they are: U+007F to U+009F. A
-// terminal may take them for commands.
+// escapingWriter escapes the control characters U+007F to U+009F in JSON output. encoding/json leaves them unescaped,
+// but a terminal may interpret them as commands.
 type escapingWriter struct{ to io.Writer }
 
-// Write implements io.Writer. An Encoder calls it once for each value.
+// Write implements io.Writer. It expects a whole JSON value per call, which is how json.Encoder writes.
 func (w escapingWriter) Write(value []byte) (int, error) {
 	if _, err := w.to.Write(escapeControls(value)); err != nil {
 		return 0, err
@@ -187,6 +193,7 @@ func escapeControls(value []byte) (escaped []byte) {
 	if !bytes.ContainsFunc(value, isControl) {
 		return value
 	}
+
 	for _, r := range string(value) {
 		if isControl(r) {
 			escaped = fmt.Appendf(escaped, `\u%04x`, r)

@@ -16,7 +16,7 @@ type ping struct {
 // Validate is called by kong.
 func (p *ping) Validate() error { return p.check() }
 
-// Run prints the address of the server and the time until its reply.
+// Run pings the server, and prints its address and the round-trip time.
 func (p *ping) Run(ctx context.Context, std streams) error {
 	return p.withClient(ctx, std, func(c *eventstore.Client) error {
 		began := time.Now()
@@ -24,6 +24,7 @@ func (p *ping) Run(ctx context.Context, std streams) error {
 			return err
 		}
 		took := time.Since(began)
+
 		return json.NewEncoder(std.out).Encode(struct {
 			Addr         string  `json:"addr"`
 			Milliseconds float64 `json:"milliseconds"`

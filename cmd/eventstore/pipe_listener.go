@@ -6,9 +6,9 @@ import (
 	"sync"
 )
 
-// pipeListener is a listener without a socket, so that only this process can connect to it.
+// pipeListener is an in-memory net.Listener. It has no socket, so only this process can connect to it.
 type pipeListener struct {
-	conns  chan net.Conn // unbuffered: dial sends a connection when Accept is ready for it
+	conns  chan net.Conn // unbuffered, so dial blocks until Accept takes the connection
 	closed chan struct{} // closed by Close
 	once   sync.Once
 }
@@ -17,7 +17,7 @@ func newPipeListener() *pipeListener {
 	return &pipeListener{conns: make(chan net.Conn), closed: make(chan struct{})}
 }
 
-// dial connects to the listener, whatever the address is.
+// dial opens a connection to the listener. It ignores the network and address arguments.
 func (l *pipeListener) dial(ctx context.Context, _, _ string) (net.Conn, error) {
 	client, server := net.Pipe()
 	select {

@@ -24,13 +24,16 @@ type projectionCommands struct {
 	Restart restartProjections `cmd:"" help:"Restart the server's projection subsystem."`
 }
 
-// withProjections is withLeader for a command about projections. A server without them answers each request with "not found".
+// withProjections calls f with an HTTP client for the leader, and returns a clearer error if projections are disabled.
 func (r *remote) withProjections(ctx context.Context, std streams, f func(*admin.Admin) error) error {
 	return r.withLeader(ctx, std, func(a *admin.Admin) error {
 		err := f(a)
 		if !errors.Is(err, admin.ErrNotFound) {
 			return err
 		}
+
+		// A server with projections disabled answers every request with "not found". To distinguish that from a missing
+		// projection, check whether listing fails too.
 		if _, listErr := a.Projections(ctx); errors.Is(listErr, admin.ErrNotFound) {
 			return fmt.Errorf("projections are not enabled on the server: %w", err)
 		}
@@ -63,7 +66,7 @@ func (l *listProjections) Run(ctx context.Context, std streams) error {
 	})
 }
 
-// oneProjection has the arguments of a command for one projection.
+// oneProjection holds the arguments that identify a projection.
 type oneProjection struct {
 	httpConnection `embed:""`
 
@@ -88,6 +91,7 @@ func (p *projectionState) Run(ctx context.Context, std streams) error {
 		if err != nil {
 			return err
 		}
+
 		return printRecord(p.output, std, struct {
 			Name   string          `json:"name"`
 			State  json.RawMessage `json:"state,omitempty"`
@@ -122,7 +126,7 @@ type abortProjection struct {
 	oneProjection `embed:""`
 }
 
-// Run stops the projection.
+// Run stops the projection without writing a checkpoint.
 func (p *abortProjection) Run(ctx context.Context, std streams) error {
 	return p.withProjections(ctx, std, func(a *admin.Admin) error {
 		return std.doneUnless(a.AbortProjection(ctx, p.Name), "Aborted the projection %q", p.Name)
@@ -144,6 +148,7 @@ func (r *resetProjection) Run(ctx context.Context, std streams) error {
 		if err != nil {
 			return err
 		}
+
 		return std.doneUnless(a.ResetProjection(ctx, r.Name), "Reset the projection %q", r.Name)
 	})
 }
@@ -169,6 +174,7 @@ func (d *deleteProjection) Run(ctx context.Context, std streams) error {
 	if d.CheckpointStream {
 		what = append(what, "its checkpoints")
 	}
+
 	return d.withProjections(ctx, std, func(a *admin.Admin) error {
 		p, err := a.Projection(ctx, d.Name)
 		if err == nil {
@@ -177,6 +183,7 @@ func (d *deleteProjection) Run(ctx context.Context, std streams) error {
 		if err != nil {
 			return err
 		}
+
 		return std.doneUnless(a.DeleteProjection(ctx, d.Name, admin.DeleteProjectionOptions{
 			EmittedStreams: d.EmittedStreams, StateStream: d.StateStream, CheckpointStream: d.CheckpointStream,
 		}), "Deleted the projection %q", d.Name)

@@ -44,6 +44,7 @@ func (r *read) Run(ctx context.Context, std streams) error {
 		if err != nil || !found {
 			return err
 		}
+
 		var opts []eventstore.ReadOption
 		if r.Backward {
 			opts = append(opts, eventstore.Backward())

@@ -15,16 +15,18 @@ type salvage struct {
 	To string `required:"" placeholder:"DIR" help:"New directory for the recovered events."`
 }
 
-// Run saves the events, and prints what is lost.
+// Run recovers the events from the database, and prints which events are lost.
 func (s *salvage) Run(ctx context.Context, std streams) error {
 	result, err := server.Salvage(ctx, s.DB, s.To)
 	if err != nil {
 		return err
 	}
+
 	for _, damage := range result.Damage {
 		_, _ = fmt.Fprintln(std.err, "damaged:", printable(fmt.Sprint(damage)))
 	}
 	std.done("Recovered %s into %q", counted(result.Events, "event"), s.To)
+
 	out := json.NewEncoder(escapingWriter{std.out})
 	for _, lost := range result.Lost {
 		err = errors.Join(err, out.Encode(struct {
@@ -33,6 +35,7 @@ func (s *salvage) Run(ctx context.Context, std streams) error {
 			Last   int64  `json:"lastLost"`
 		}{lost.Stream, lost.First, lost.Last}))
 	}
+
 	return errors.Join(err, out.Encode(struct {
 		Folder string `json:"folder"`
 		Saved  int64  `json:"savedEvents"`

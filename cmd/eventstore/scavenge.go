@@ -18,7 +18,7 @@ type scavenge struct {
 // Validate is called by kong.
 func (s *scavenge) Validate() error { return s.check() }
 
-// Help is called by kong. It is the text below the summary.
+// Help returns the text that kong prints below the command's summary.
 func (*scavenge) Help() string {
 	return "Scavenged events cannot be restored, but a scavenge does not remove every hidden event. " + scavengeLimits +
 		"\n\nIn a cluster, each node must be scavenged separately: connect to each one in turn."
@@ -27,22 +27,26 @@ func (*scavenge) Help() string {
 const scavengeLimits = "A scavenge keeps the last event of each stream that is not hard-deleted. " +
 	"Servers before 22.10 also keep everything in the active chunk, which is up to the last 256 MiB of the log."
 
-// Run starts a scavenge. Servers before 5.0 reply when it has ended, and later ones at once.
+// Run starts a scavenge. Servers before 5.0 reply once it has finished, so Run prints the result. Later servers reply
+// immediately, so Run prints only the scavenge's ID.
 func (s *scavenge) Run(ctx context.Context, std streams) error {
 	return s.manage(ctx, std, func(c *eventstore.Client) error {
 		amount, err := s.amount(ctx, std, c)
 		if err != nil {
 			return err
 		}
+
 		_, _ = fmt.Fprintln(std.err, scavengeLimits)
 		const what = "scavenge the node %s, which can permanently remove deleted, truncated and expired events%s"
 		if err := s.confirm(ctx, std, what, c.State().Addr, amount); err != nil {
 			return err
 		}
+
 		result, err := c.Scavenge(ctx)
 		if err != nil {
 			return err
 		}
+
 		if result.ID != "" {
 			std.done("Started a scavenge of %s. Its result will be written to the $scavenges stream", c.State().Addr)
 			return printRecord(s.output, std, struct {
@@ -50,20 +54,22 @@ func (s *scavenge) Run(ctx context.Context, std streams) error {
 				ID    string `json:"id"`
 			}{"started", result.ID})
 		}
+
 		std.done("Scavenged %s, which freed %s", c.State().Addr, counted(max(result.Saved, 0), "byte"))
 		return printRecord(s.output, std, struct {
 			State   string  `json:"state"`
 			Seconds float64 `json:"seconds"`
 			Saved   int64   `json:"removedBytes"`
 		}{"done", result.Took.Seconds(), result.Saved})
-	}, eventstore.WithRequireLeader(false)) // otherwise the count would move the client from a follower to the leader
+	}, eventstore.WithRequireLeader(false)) // otherwise, counting events would move the client to the leader
 }
 
-// amount returns the end of the question, which says how many events the scavenge can remove.
+// amount returns the part of the confirmation prompt that says how many events the scavenge can remove.
 func (s *scavenge) amount(ctx context.Context, std streams, c *eventstore.Client) (string, error) {
 	if s.Yes {
 		return "", nil
 	}
+
 	if std.errTerminal {
 		_, _ = fmt.Fprintln(std.err, "Reading $all to count the events. Pass --yes to skip this step.")
 	}
@@ -81,21 +87,22 @@ func (s *scavenge) amount(ctx context.Context, std streams, c *eventstore.Client
 	}
 }
 
-// chunkSize is how many positions each file of the log of a real server has.
+// chunkSize is the number of log positions in each chunk file of EventStoreDB.
 const chunkSize = 256 << 20
 
-// countRemovable returns how many events a scavenge can remove, and how many of these are in the active chunk. chunk
-// is the size of a chunk.
+// countRemovable counts the events that a scavenge can remove, both in total and in the active chunk, which is the log
+// file still being written. chunk is the chunk size.
 func countRemovable(ctx context.Context, c *eventstore.Client, chunk int64) (all, active int64, err error) {
 	last, err := c.ReadEvent(ctx, eventstore.AllStreams, eventstore.End, eventstore.RawLinks())
 	if err != nil {
 		return 0, 0, err
 	}
+
 	found, err := scanStreams(ctx, c, "", scanMemory, last.Position.Commit/chunk*chunk)
 	for name, s := range found {
-		var kept int64 // the newest events of the stream
+		var kept int64 // how many of the stream's newest events survive a scavenge
 		switch {
-		case s.tombstone: // which is its last event
+		case s.tombstone: // a hard-deleted stream keeps only its tombstone
 		case s.deleted:
 			kept = 1
 		case s.hasMetadata && s.stored > 1:
@@ -107,6 +114,7 @@ func countRemovable(ctx context.Context, c *eventstore.Client, chunk int64) (all
 		default:
 			continue
 		}
+
 		all, active = all+max(s.stored-kept, 0), active+max(int64(s.recent)-kept, 0)
 	}
 	return all, active, err

@@ -37,10 +37,10 @@ type serve struct {
 	Generate      bool   `name:"generate-certificate" hidden:"" help:"Generate the certificate. Set for the DEV setting of the vendor's image."`
 
 	dialect server.Dialect
-	ignored []string // settings of the container
+	ignored []string // container settings that have no effect, kept for the log
 }
 
-// Help is called by kong. It is the text below the summary.
+// Help returns the text that kong prints below the command's summary.
 func (*serve) Help() string {
 	return "The server prints its addresses when it is ready. Its users are admin and ops, both with the password " +
 		"changeit. With the default flags, the CLI and the Go library can connect over gRPC or TCP:\n\n" +
@@ -50,17 +50,18 @@ func (*serve) Help() string {
 		"  kurrentdb://127.0.0.1:2113?tls=false"
 }
 
-// maxNodes is how many nodes a cluster may have.
+// maxNodes is the largest value that --cluster accepts.
 const maxNodes = 9
 
-// defaultSecure is the address for TLS when there is a certificate and --tcp does not use TLS.
+// defaultSecure is the default for --secure. It applies when the server has a certificate but --tcp does not use TLS.
 const defaultSecure = "127.0.0.1:1115"
 
-// Validate is called by kong. An error says that the command line is wrong.
+// Validate is called by kong, which reports any error as a usage error.
 func (s *serve) Validate() (err error) {
 	if s.dialect, err = server.ParseDialect(s.Dialect); err != nil {
 		return fmt.Errorf("--dialect: %w", err)
 	}
+
 	certified := s.TLSCert != "" || s.Generate
 	switch {
 	case s.Cluster < 0 || s.Cluster > maxNodes:
@@ -82,6 +83,7 @@ func (s *serve) Validate() (err error) {
 	case certified && !s.dialect.TLS && s.Secure == "":
 		s.Secure = defaultSecure
 	}
+
 	for _, l := range s.listeners() {
 		if err := s.checkAddress(l); err != nil {
 			return fmt.Errorf("%s: %w", l.flag, err)
@@ -90,7 +92,7 @@ func (s *serve) Validate() (err error) {
 	return nil
 }
 
-// Run runs the server until ctx ends or the server is shut down over HTTP.
+// Run runs the server until ctx is done or a client shuts it down over HTTP.
 func (s *serve) Run(ctx context.Context, std streams) error {
 	log := logger(s.Log, std.err, slog.LevelInfo)
 	secure, err := loadCertificate(s.TLSCert, s.TLSKey, log)
@@ -100,18 +102,21 @@ func (s *serve) Run(ctx context.Context, std streams) error {
 	if err != nil {
 		return err
 	}
+
 	cfg := server.Config{
 		TCP: s.TCP, HTTP: s.HTTP, Secure: s.Secure, TLS: secure, DB: s.DB, Dialect: s.dialect, NoAuth: s.NoAuth, Logger: log,
 		Projections: s.Projections != "none", ProjectionsStopped: s.Projections == "stopped", EnableAtomPubOverHTTP: s.AtomPub,
 		AdvertiseHost: s.Advertise, AdvertiseHTTPPort: int(s.AdvertiseHTTP), AdvertiseTCPPort: int(s.AdvertiseTCP), AnyHost: s.AnyHost,
 		MaxAppendSize: s.MaxAppend, MaxAppendEventSize: s.MaxEvent,
 	}
+
 	if err := s.prepareContainer(ctx, log); err != nil {
 		return err
 	}
 	if err := s.checkPasswords(ctx, std); err != nil {
 		return err
 	}
+
 	srv, urls, err := s.start(ctx, cfg)
 	if sockerr.IsAddressInUse(err) {
 		return fmt.Errorf("%w: another server may be using that address; choose another address with --tcp, --http or --secure, or port 0 for a free port", err)
@@ -119,16 +124,19 @@ func (s *serve) Run(ctx context.Context, std streams) error {
 	if err != nil {
 		return s.explainStart(err)
 	}
+
 	s.logAccess(ctx, log, secure, urls)
 	pageLine, stopPage, err := s.startPage(ctx, std, &cfg, srv, urls)
 	if err != nil {
 		return errors.Join(err, srv.Close())
 	}
+
 	for _, url := range append(urls, pageLine) {
 		if url != "" && err == nil {
 			_, err = fmt.Fprintln(std.out, url)
 		}
 	}
+
 	if err == nil {
 		select {
 		case <-ctx.Done():
@@ -138,14 +146,14 @@ func (s *serve) Run(ctx context.Context, std streams) error {
 	return errors.Join(err, stopPage(), srv.Close())
 }
 
-// running is a server or a cluster that was started.
+// running is what the serve command needs from a started server or cluster, to wait for it and stop it.
 type running interface {
 	Done() <-chan struct{}
 	Close() error
 }
 
-// start starts a server or a cluster and returns its addresses. A cluster then has a leader. Its last address is a
-// target for the whole cluster.
+// start starts a server or a cluster, and returns the URLs of its nodes. For a cluster, it waits for a leader to be
+// elected, and appends a connection string for the whole cluster.
 func (s *serve) start(ctx context.Context, cfg server.Config) (running, []string, error) {
 	if s.Cluster == 0 {
 		srv, err := server.Start(cfg) //nolint:contextcheck // Start does not wait
@@ -154,6 +162,7 @@ func (s *serve) start(ctx context.Context, cfg server.Config) (running, []string
 		}
 		return srv, []string{srv.URL(), srv.HTTPURL(), srv.SecureURL()}, nil
 	}
+
 	c, err := server.StartCluster(s.Cluster, cfg) //nolint:contextcheck // StartCluster does not wait
 	if err != nil {
 		return nil, nil, err
@@ -161,6 +170,7 @@ func (s *serve) start(ctx context.Context, cfg server.Config) (running, []string
 	if err = c.WaitReady(ctx); err != nil && ctx.Err() == nil {
 		return nil, nil, errors.Join(err, c.Close()) //nolint:contextcheck // Close must not be interrupted
 	}
+
 	var urls []string
 	for id := range s.Cluster {
 		urls = append(urls, c.NodeURL(id), c.HTTPURL(id), c.SecureURL(id))

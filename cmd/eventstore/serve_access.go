@@ -13,33 +13,37 @@ import (
 	"github.com/goeventstore/eventstore/internal/base/pemfile"
 )
 
-// logAccess logs a connection string for official clients if there is one that allows each request. Otherwise it logs
-// what they need. It also warns if authorization is off.
+// logAccess logs how official clients can connect. If some connection string gives them full access, it logs that
+// string. Otherwise, it logs what they are missing. It also warns if authorization is disabled.
 func (s *serve) logAccess(ctx context.Context, log *slog.Logger, secure *tls.Config, urls []string) {
 	if log == nil {
 		return
 	}
+
 	var nodes []string
 	for _, url := range urls {
 		if scheme, node, _ := strings.Cut(url, "://"); scheme == "http" || scheme == "https" {
 			nodes = append(nodes, node)
 		}
 	}
+
 	if target, advice := s.officialTarget(nodes, secure); target != "" {
 		log.LogAttrs(ctx, slog.LevelInfo, "official clients can connect", slog.String("target", target))
 	} else {
 		log.LogAttrs(ctx, slog.LevelInfo, "cannot suggest a connection string for official clients",
 			slog.String("address", strings.Join(nodes, ",")), slog.String("reason", advice))
 	}
+
 	if s.NoAuth {
 		log.LogAttrs(ctx, slog.LevelWarn, "authorization is disabled by --no-auth: any client can read, change and delete everything")
 	}
 }
 
-// officialTarget returns either a connection string for the nodes, or advice. Neither has a password.
+// officialTarget returns a connection string with which official clients can use the nodes, or else advice on what
+// those clients need. Neither result contains a password.
 func (s *serve) officialTarget(nodes []string, secure *tls.Config) (target, advice string) {
 	host, port, _ := net.SplitHostPort(nodes[0])
-	gossiped := host // a client with several nodes connects to the host that gossip names
+	gossiped := host // in a cluster, clients connect to the host that gossip advertises
 	if len(nodes) > 1 && s.Advertise != "" {
 		gossiped = s.Advertise
 	}
@@ -51,6 +55,7 @@ func (s *serve) officialTarget(nodes []string, secure *tls.Config) (target, advi
 	case gossiped != host && (gossiped != "localhost" || host != "127.0.0.1"):
 		return "", "they follow gossip to --advertise-host, so they must reach these ports at " + gossiped
 	}
+
 	if file := s.authorityFile(secure, host, gossiped); file != "" {
 		return "kurrentdb://" + strings.Join(nodes, ",") + "?tlsCAFile=" + file, ""
 	}
@@ -63,30 +68,37 @@ func (s *serve) officialTarget(nodes []string, secure *tls.Config) (target, advi
 	return "kurrentdb://" + strings.Join(nodes, ",") + "?tls=false", ""
 }
 
-// plainPath matches the paths that need no escaping in a connection string. Official clients differ in what they unescape.
+// plainPath matches file paths that need no escaping in a connection string. We suggest only these paths, because
+// official clients differ in how they unescape.
 var plainPath = regexp.MustCompile(`^[\w./:~-]+$`)
 
-// authorityFile returns the path of --tls-cert if each official client accepts it as tlsCAFile for these hosts, or "".
-// The certificate must be self-signed. It must not be a CA certificate, which the Node client refuses from a server.
-// The file must be plain PEM, because these clients do not read UTF-16, for example.
+// authorityFile returns the path of --tls-cert if every official client can use that file as its tlsCAFile for these
+// hosts. Otherwise, it returns "".
 func (s *serve) authorityFile(secure *tls.Config, hosts ...string) string {
+	// The file must be plain PEM, because official clients cannot read other encodings, such as UTF-16.
 	if secure == nil || s.Generate || !pemfile.IsPlain(s.TLSCert) {
 		return ""
 	}
+
+	// The Node.js client rejects a server that presents a CA certificate.
 	pair, err := secure.GetCertificate(nil)
 	if err != nil || pair.Leaf == nil || pair.Leaf.IsCA {
 		return ""
 	}
+
+	// The certificate must be self-signed to serve as its own root.
 	leaf, roots := pair.Leaf, x509.NewCertPool()
 	if leaf.CheckSignature(leaf.SignatureAlgorithm, leaf.RawTBSCertificate, leaf.Signature) != nil {
 		return ""
 	}
+
 	roots.AddCert(leaf)
 	for _, host := range hosts {
 		if _, err := leaf.Verify(x509.VerifyOptions{DNSName: host, Roots: roots}); err != nil {
 			return ""
 		}
 	}
+
 	path, err := filepath.Abs(s.TLSCert)
 	if path = filepath.ToSlash(path); err != nil || !plainPath.MatchString(path) {
 		return ""

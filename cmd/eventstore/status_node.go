@@ -12,30 +12,31 @@ import (
 	"github.com/goeventstore/eventstore/internal/protocol/gossipdoc"
 )
 
-// secondOpinionLimit is how long the other nodes get after one has said that there is no leader. If that is true, most of them are
-// down, and to wait for them would use up the time of the whole check.
+// secondOpinionLimit is how long to wait for the other nodes after one node reports that there is no leader. If the
+// report is right, most nodes are down, and waiting for them would use up the timeout of the whole check.
 const secondOpinionLimit = 500 * time.Millisecond
 
-// nodeAnswer is the result of asking one seed.
+// nodeAnswer is the result of probing one seed node's HTTP API.
 type nodeAnswer struct {
 	node         *remote
 	isLeaderless bool
 	err          error
 }
 
-// answeringNode returns the server with only the address whose HTTP API answers first. A node that hangs still accepts
-// connections, so a request for all addresses could wait for it. A node that knows no leader is the last resort, because one that is
-// cut off takes the healthy ones for dead.
+// answeringNode probes all seed addresses in parallel, and returns a copy of r that has only the first seed to respond.
+// Trying the seeds in order could block, because a hung node still accepts connections.
 func (r remote) answeringNode(ctx context.Context) (*remote, error) { //nolint:gocritic // a copy, because connect runs at the same time
 	ctx, cancel := context.WithTimeout(ctx, cmp.Or(r.wait, connectLimit))
 	var asking sync.WaitGroup
 	defer asking.Wait()
 	defer cancel()
+
 	addrs := strings.Split(r.target.Addr, ",")
-	answers := make(chan nodeAnswer, len(addrs)) // each goroutine sends one
+	answers := make(chan nodeAnswer, len(addrs)) // one slot per goroutine, so that no send blocks
 	for _, addr := range addrs {
 		asking.Go(func() { answers <- r.askSeed(ctx, addr) })
 	}
+
 	var err error
 	var leaderless *remote
 	for range addrs {
@@ -46,17 +47,21 @@ func (r remote) answeringNode(ctx context.Context) (*remote, error) { //nolint:g
 		case !answer.isLeaderless:
 			return answer.node, nil
 		case leaderless == nil:
+			// Use a node that sees no leader only as a last resort. It may be isolated, and would then report the
+			// healthy nodes as dead.
 			leaderless = answer.node
 			time.AfterFunc(secondOpinionLimit, cancel)
 		}
 	}
+
 	if leaderless != nil {
 		return leaderless, nil
 	}
 	return nil, err
 }
 
-// askSeed reads gossip only if there are other seeds to choose from.
+// askSeed checks that the seed at addr responds. If there are other seeds to choose from, it also reads the seed's
+// gossip to see whether it knows a leader.
 func (r *remote) askSeed(ctx context.Context, addr string) nodeAnswer {
 	node := *r
 	node.target.Addr = addr
@@ -64,11 +69,13 @@ func (r *remote) askSeed(ctx context.Context, addr string) nodeAnswer {
 	if err == nil {
 		err = a.Ping(ctx)
 	}
+
 	isOnlySeed := addr == r.target.Addr
 	if err != nil || isOnlySeed {
 		return nodeAnswer{node: &node, err: err}
 	}
-	gossip, _ := a.Gossip(ctx) // after an error it has no members
+
+	gossip, _ := a.Gossip(ctx) // an error counts as knowing no leader
 	leads := func(m admin.Member) bool { return m.Alive && gossipdoc.IsLeader(m.State) }
 	return nodeAnswer{node: &node, isLeaderless: !slices.ContainsFunc(gossip.Members, leads)}
 }

@@ -15,13 +15,13 @@ import (
 	"github.com/goeventstore/eventstore/internal/cli/program"
 )
 
-// standardStreams returns the streams of the process.
+// standardStreams returns the process's standard input, output and error.
 func standardStreams() streams {
 	is := func(f *os.File) bool { return term.IsTerminal(int(f.Fd())) }
 	return streams{os.Stdin, os.Stdout, os.Stderr, is(os.Stdin), is(os.Stdout), is(os.Stderr)}
 }
 
-// width returns the number of columns of the standard output, or 0 if it is not a terminal.
+// width returns the terminal's width in columns, or 0 if standard output is not a terminal.
 func (std streams) width() (columns int) {
 	w, _ := std.out.(pipeWriter)
 	if w.file != nil && std.outTerminal {
@@ -30,17 +30,19 @@ func (std streams) width() (columns int) {
 	return max(columns, 0)
 }
 
-// errClosedPipe says that the reader of the standard output has ended. The program then ends without a message.
+// errClosedPipe means that the program reading our output, such as head, has exited. The CLI then exits without a
+// message.
 var errClosedPipe = errors.New("standard output is closed")
 
-// pipeWriter returns errClosedPipe for a closed pipe. A closed network connection has the same system error, and must
-// be reported.
+// pipeWriter wraps standard output and turns a broken pipe into errClosedPipe, for a quiet exit. The system error alone
+// is ambiguous: a closed network connection causes it too, and that failure must be reported.
 type pipeWriter struct {
 	to   io.Writer
-	file *os.File // the standard output, or nil if it is not a file
+	file *os.File // the underlying file, or nil if standard output is not a file
 }
 
-// newPipeWriter wraps the standard output. Once ctx is done, the writer gives up on a reader that takes too long.
+// newPipeWriter wraps standard output. Once ctx is done, writes time out if the reader is too slow, so that the program
+// can exit.
 func newPipeWriter(ctx context.Context, out io.Writer) pipeWriter {
 	file, _ := out.(*os.File)
 	return pipeWriter{to: program.AbandonAfter(ctx, out, program.OutputTimeout), file: file}
@@ -56,12 +58,13 @@ func (w pipeWriter) Write(b []byte) (int, error) {
 	return n, err
 }
 
-// confirmation has the flag of the commands that destroy or replay data.
+// confirmation holds the --yes flag of commands that destroy or replay data.
 type confirmation struct {
 	Yes bool `short:"y" help:"Do not ask for confirmation."`
 }
 
-// confirm says what the command will do, such as "delete 3 events". It returns nil if the user agrees.
+// confirm describes what the command is about to do, such as "delete 3 events", and asks whether to continue. It
+// returns nil if the user agrees or has passed --yes.
 func (c confirmation) confirm(ctx context.Context, std streams, format string, args ...any) error {
 	what := printable(fmt.Sprintf(format, args...))
 	switch {
@@ -71,6 +74,7 @@ func (c confirmation) confirm(ctx context.Context, std streams, format string, a
 	case !std.inTerminal:
 		return fmt.Errorf("this would %s: add --yes to confirm", what)
 	}
+
 	_, _ = fmt.Fprintf(std.err, "This will %s. Continue? [y/N] ", what)
 	answer, err := interruptible(ctx, func() (string, error) { return readAnswer(std.in) })
 	if answer = strings.ToLower(strings.TrimSpace(answer)); err == nil && answer != "y" && answer != "yes" {
@@ -79,14 +83,15 @@ func (c confirmation) confirm(ctx context.Context, std streams, format string, a
 	return err
 }
 
-// done tells a person what a command has changed, such as "Created the user ada". Scripts get no further output.
+// done prints a success message, such as "Created the user ada". It prints nothing unless standard output is a
+// terminal, so scripts get no extra output.
 func (std streams) done(format string, args ...any) {
 	if std.outTerminal {
 		_, _ = fmt.Fprintf(std.err, "%s.\n", printable(fmt.Sprintf(format, args...)))
 	}
 }
 
-// doneUnless calls done if err is nil, and returns err.
+// doneUnless prints a success message if err is nil, and returns err.
 func (std streams) doneUnless(err error, format string, args ...any) error {
 	if err == nil {
 		std.done(format, args...)
@@ -94,7 +99,8 @@ func (std streams) doneUnless(err error, format string, args ...any) error {
 	return err
 }
 
-// askPassword reads a password from the terminal without showing it, or else from the next line of the standard input.
+// askPassword prompts for a password without echoing it. If standard input is not a terminal, it reads the next line
+// instead.
 func askPassword(ctx context.Context, std streams, prompt string) (string, error) {
 	read := func() (string, error) { return readAnswer(std.in) }
 	if f, isFile := std.in.(*os.File); isFile && std.inTerminal {
@@ -103,12 +109,14 @@ func askPassword(ctx context.Context, std streams, prompt string) (string, error
 		if err != nil {
 			return "", err
 		}
-		defer func() { _ = term.Restore(fd, state) }() // after an interrupt, ReadPassword does not return
+		// Restore the terminal ourselves. After an interrupt, ReadPassword never returns, so echo would stay off.
+		defer func() { _ = term.Restore(fd, state) }()
 		read = func() (string, error) {
 			b, err := term.ReadPassword(fd)
 			return string(b), err
 		}
 	}
+
 	if std.inTerminal {
 		_, _ = fmt.Fprintf(std.err, "%s: ", printable(prompt))
 		defer func() { _, _ = fmt.Fprintln(std.err) }()
@@ -116,7 +124,8 @@ func askPassword(ctx context.Context, std streams, prompt string) (string, error
 	return interruptible(ctx, read)
 }
 
-// interruptible calls read, but returns as soon as ctx ends. An interrupt does not end a read from a terminal.
+// interruptible runs read in a goroutine, and returns errInterrupted as soon as ctx is done. This is needed because
+// Ctrl-C does not unblock a read from a terminal.
 func interruptible(ctx context.Context, read func() (string, error)) (string, error) {
 	var text string
 	done := make(chan error, 1)
@@ -125,6 +134,7 @@ func interruptible(ctx context.Context, read func() (string, error)) (string, er
 		text, err = read()
 		done <- err
 	}()
+
 	select {
 	case err := <-done:
 		return text, err
@@ -133,7 +143,7 @@ func interruptible(ctx context.Context, read func() (string, error)) (string, er
 	}
 }
 
-// readAnswer reads one line, and nothing after it.
+// readAnswer reads one line. It reads a byte at a time, so that later lines stay available for the next prompt.
 func readAnswer(in io.Reader) (string, error) {
 	const limit = 4096
 	var line []byte

@@ -19,31 +19,32 @@ import (
 )
 
 const (
-	// maxPacking limits the layers around the text. A compressed tar archive with a compressed file has three.
+	// maxPacking limits how deeply gzip and tar can be nested in an input. For example, a .tar.gz that contains a .gz
+	// file has three layers.
 	maxPacking = 4
 	gzipMagic  = "\x1f\x8b"
-	// A tar archive has tarMagic at the offset tarMagicAt.
+	// A tar archive is recognized by this string at this offset.
 	tarMagic, tarMagicAt = "ustar", 257
 )
 
-// unpacker turns an input into UTF-8 text. It looks at the content and not at the name, because browsers unpack a file and
-// keep its name.
+// unpacker turns an input file into UTF-8 text, by unpacking gzip and tar and converting UTF-16. It detects formats by
+// content, because browsers may decompress a download without changing its name.
 type unpacker struct {
-	stopped func() error // of the context
+	stopped func() error // returns the context's error
 
-	member  string // the file of a tar archive that is read
-	ignored int64  // bytes after the end of compressed data or of an archive, except padding
+	member  string // name of the file being read from a tar archive
+	ignored int64  // bytes skipped after the end of the gzip or tar data, not counting padding
 }
 
 func newUnpacker(ctx context.Context) *unpacker { return &unpacker{stopped: ctx.Err} }
 
-// readerFunc is an io.Reader.
+// readerFunc adapts a function to io.Reader.
 type readerFunc func([]byte) (int, error)
 
 func (f readerFunc) Read(b []byte) (int, error) { return f(b) }
 
-// buffered returns a reader that fails when the context ends, and repeats its first error. Each layer needs that check,
-// because one read of a compressed layer can give much work to the next one.
+// buffered wraps r in a buffered reader that fails once the context is done, and keeps returning its first error. Every
+// layer needs this check, because one read of compressed data can expand into a lot of work for the next layer.
 func (u *unpacker) buffered(r io.Reader) *bufio.Reader {
 	var err error
 	return bufio.NewReaderSize(readerFunc(func(b []byte) (n int, _ error) {
@@ -57,7 +58,8 @@ func (u *unpacker) buffered(r io.Reader) *bufio.Reader {
 	}), 64<<10)
 }
 
-// text removes gzip and tar, and converts UTF-16 that begins with a byte-order mark. It waits for at most the first line.
+// text returns the plain text in r. It unpacks gzip and tar, and converts UTF-16 that starts with a byte-order mark. It
+// blocks only until the first line has arrived.
 func (u *unpacker) text(r io.Reader) (*bufio.Reader, error) {
 	for range maxPacking + 1 {
 		in := u.buffered(r)
@@ -83,7 +85,8 @@ func (u *unpacker) text(r io.Reader) (*bufio.Reader, error) {
 	return nil, fmt.Errorf("the file has more than %d layers of gzip and tar: unpack it first", maxPacking)
 }
 
-// beginning returns enough bytes to recognize a format, but does not wait for more than a line. The next read gets an error.
+// beginning peeks at the start of the input, so that its format can be detected. It stops at the first line break, to
+// avoid blocking on interactive input. A read error is left for the next read to report.
 func beginning(in *bufio.Reader) string {
 	for n := 1; ; n++ {
 		b, err := in.Peek(n)
@@ -104,19 +107,21 @@ func checkPacking(begin string) error {
 	return nil
 }
 
-// gunzip returns the content of one or more gzip files that follow each other.
+// gunzip decompresses one or more concatenated gzip files.
 func (u *unpacker) gunzip(in *bufio.Reader) (io.Reader, error) {
 	z, err := gzip.NewReader(in)
 	return readerFunc(func(b []byte) (int, error) {
 		for {
-			z.Multistream(false) // it would take padding for a damaged header
+			// Read one gzip file at a time. In multistream mode, padding would be mistaken for a corrupt header.
+			z.Multistream(false)
 			n, err := z.Read(b)
 			if n > 0 {
-				return n, nil // z repeats its error
+				return n, nil // any error is returned again by the next read
 			}
 			if !errors.Is(err, io.EOF) {
 				return 0, packingError("compressed file", err)
 			}
+
 			skipPadding(in)
 			if next, _ := in.Peek(len(gzipMagic)); string(next) != gzipMagic {
 				return 0, u.ignoreRest(in)
@@ -128,19 +133,22 @@ func (u *unpacker) gunzip(in *bufio.Reader) (io.Reader, error) {
 	}), packingError("compressed file", err)
 }
 
-// untar returns the content of the only file in an archive. If there is a second one, that is an error at the end of the first.
+// untar returns the content of the only file in a tar archive. If the archive has a second file, the reader fails after
+// the end of the first.
 func (u *unpacker) untar(in *bufio.Reader) (io.Reader, error) {
 	archive := tar.NewReader(in)
 	name, err := nextFile(archive)
 	if errors.Is(err, io.EOF) {
 		return nil, errors.New("the tar archive contains no file")
 	}
+
 	u.member = name
 	return readerFunc(func(b []byte) (int, error) {
 		n, err := archive.Read(b)
 		if n > 0 {
-			return n, nil // the next read gets the error again
+			return n, nil // any error is returned again by the next read
 		}
+
 		if errors.Is(err, io.EOF) {
 			var second string
 			if second, err = nextFile(archive); err == nil {
@@ -155,7 +163,7 @@ func (u *unpacker) untar(in *bufio.Reader) (io.Reader, error) {
 	}), packingError("tar archive", err)
 }
 
-// nextFile moves to the next regular file of an archive, except those that macOS adds.
+// nextFile advances to the next regular file in the archive, and skips the metadata files that macOS adds.
 func nextFile(archive *tar.Reader) (string, error) {
 	for {
 		h, err := archive.Next()
@@ -168,18 +176,21 @@ func nextFile(archive *tar.Reader) (string, error) {
 	}
 }
 
-// packingError says that a layer is cut off or damaged. Other errors, such as those of an outer layer, stay as they are.
+// packingError rewrites a gzip or tar error to say that the layer is truncated or corrupt. It returns other errors
+// unchanged, including errors that an outer layer has already rewritten.
 func packingError(layer string, err error) error {
 	switch {
 	case errors.Is(err, io.ErrUnexpectedEOF):
 		return fmt.Errorf("the %s is truncated: copy or create it again", layer)
 	case errors.Is(err, gzip.ErrChecksum), errors.Is(err, gzip.ErrHeader), errors.Is(err, tar.ErrHeader), errors.As(err, new(flate.CorruptInputError)):
-		return fmt.Errorf("the %s is corrupt: %s", layer, err.Error()) // without %w, so that an inner layer leaves it alone
+		// Do not wrap with %w, or an inner layer would match the error and rewrite it again.
+		return fmt.Errorf("the %s is corrupt: %s", layer, err.Error())
 	}
 	return err
 }
 
-// skipPadding skips what block devices and text transfers add to a binary file.
+// skipPadding skips the zeros, whitespace and Ctrl-Z that block devices and text-mode transfers append to a binary
+// file.
 func skipPadding(in *bufio.Reader) {
 	for {
 		b, _ := in.Peek(max(in.Buffered(), 1))
@@ -190,18 +201,21 @@ func skipPadding(in *bufio.Reader) {
 	}
 }
 
-// ignoreRest counts the remaining bytes, and returns io.EOF. The outer layers check their own ends during that read.
+// ignoreRest discards and counts the remaining bytes, then returns io.EOF. Reading to the end also makes the enclosing
+// gzip or tar layers verify that they are intact.
 func (u *unpacker) ignoreRest(in io.Reader) error {
 	n, err := io.Copy(io.Discard, in)
 	u.ignored += n
 	return cmp.Or(err, io.EOF)
 }
 
-// fromUTF16 converts UTF-16 to UTF-8. The byte-order mark stays.
+// fromUTF16 returns a reader that converts UTF-16 to UTF-8. It keeps the byte-order mark.
 func fromUTF16(in *bufio.Reader, order binary.ByteOrder) io.Reader {
 	var converted bytes.Buffer
 	return readerFunc(func(b []byte) (int, error) {
-		for need := 2; converted.Len() == 0; need = 4 { // the second turn is for a surrogate pair that was not complete
+		// Normally, one pass is enough. If only half of a surrogate pair has arrived, a second pass waits for all four
+		// bytes.
+		for need := 2; converted.Len() == 0; need = 4 {
 			units, err := in.Peek(max(in.Buffered(), need))
 			if errors.Is(err, io.EOF) && len(units) > 0 {
 				err = errors.New("the input ends in the middle of a character")
@@ -209,6 +223,7 @@ func fromUTF16(in *bufio.Reader, order binary.ByteOrder) io.Reader {
 			if err != nil {
 				return 0, err
 			}
+
 			text, n := appendUTF16(converted.AvailableBuffer(), units, order)
 			if n == 0 && len(units) >= 4 {
 				return 0, errors.New("the UTF-16 text contains an unpaired surrogate")
@@ -220,7 +235,8 @@ func fromUTF16(in *bufio.Reader, order binary.ByteOrder) io.Reader {
 	})
 }
 
-// appendUTF16 converts the characters before the first incomplete or invalid one. n is how many bytes of units they have.
+// appendUTF16 converts UTF-16 to UTF-8 and appends it to text. It stops at the first incomplete or invalid character. n
+// is the number of input bytes consumed.
 func appendUTF16(text, units []byte, order binary.ByteOrder) (_ []byte, n int) {
 	for ; n+2 <= len(units); n += 2 {
 		r := rune(order.Uint16(units[n:]))

@@ -11,7 +11,7 @@ type version struct {
 	output `embed:""`
 }
 
-// Run prints how the program was built.
+// Run prints the version and build information.
 func (v *version) Run(std streams) error {
 	row := struct {
 		Version string `json:"version"`
