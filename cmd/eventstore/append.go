@@ -62,12 +62,12 @@ func (a *appendEvents) Validate() error {
 }
 
 // Run appends an event for each line of standard input, and prints its event number.
-func (a *appendEvents) Run(ctx context.Context, std streams) error {
+func (a *appendEvents) Run(ctx context.Context, std stdio) error {
 	return a.withClient(ctx, std, func(c *eventstore.Client) error {
 		out := newEncoder(std.out)
 		lines := readLines(ctx, std.in, a.Events)
 		last, events := eventstore.NoStream, int64(0)
-		refuse := func(err error) error {
+		reject := func(err error) error {
 			if events == 0 {
 				return fmt.Errorf("%w; nothing was stored", err)
 			}
@@ -89,17 +89,17 @@ func (a *appendEvents) Run(ctx context.Context, std streams) error {
 				std.done("Appended %s to %q", counted(events, "event"), a.Stream)
 				return nil
 			case errors.Is(in.err, errLongLine):
-				return refuse(fmt.Errorf("line %d is longer than %d MiB: write each event on one line", n, maxLine>>20))
+				return reject(fmt.Errorf("line %d is longer than %d MiB: write each event on one line", n, maxLine>>20))
 			case in.err != nil:
-				return refuse(fmt.Errorf("standard input: line %d: %w", n, in.err))
+				return reject(fmt.Errorf("standard input: line %d: %w", n, in.err))
 			}
 
 			if err := cmp.Or(checkEncoding(line), checkJSON(line)); err != nil {
-				return refuse(fmt.Errorf("line %d %w", n, err))
+				return reject(fmt.Errorf("line %d %w", n, err))
 			}
 			event, err := a.event(line)
 			if err != nil {
-				return refuse(fmt.Errorf("line %d: %w", n, err))
+				return reject(fmt.Errorf("line %d: %w", n, err))
 			}
 
 			written, err := c.AppendOne(ctx, a.Stream, a.expected, event)
@@ -113,7 +113,7 @@ func (a *appendEvents) Run(ctx context.Context, std streams) error {
 			// If the event number has not advanced, the event was not stored. This happens with expected version Any,
 			// where servers treat a known event ID as a retry.
 			if written.Last <= last && a.Events {
-				return refuse(fmt.Errorf("line %d was not stored because event %d has the same ID: to store it anyway, pass a different --expected", n, written.Last))
+				return reject(fmt.Errorf("line %d was not stored because event %d has the same ID: to store it anyway, pass a different --expected", n, written.Last))
 			}
 
 			last, events = written.Last, events+1

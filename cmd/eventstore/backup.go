@@ -26,7 +26,7 @@ type backup struct {
 
 // Run writes a backup of a running server to a file. The file appears under its name only once it is complete and on
 // disk.
-func (b *backup) Run(ctx context.Context, std streams) error {
+func (b *backup) Run(ctx context.Context, std stdio) error {
 	if b.File == "-" {
 		if std.outTerminal {
 			return errors.New("cannot write a binary backup to a terminal: pass a file name, or redirect standard output")
@@ -53,7 +53,7 @@ func (b *backup) Run(ctx context.Context, std streams) error {
 
 // download requests a backup from the server and copies it to the writer. It fails if the server sends no data for
 // longer than the timeout.
-func (b *backup) download(ctx context.Context, std streams, to io.Writer) (size int64, err error) {
+func (b *backup) download(ctx context.Context, std stdio, to io.Writer) (size int64, err error) {
 	text, opts, err := b.httpTarget(ctx, std)
 	if err != nil {
 		return 0, err
@@ -63,7 +63,7 @@ func (b *backup) download(ctx context.Context, std streams, to io.Writer) (size 
 		return 0, err
 	}
 
-	b.await(ctx, side.Addrs[:1])
+	b.waitForServer(ctx, side.Addrs[:1])
 	url := "http://" + side.Addrs[0] + "/admin/backup"
 	if side.TLS != nil {
 		url = strings.Replace(url, "http", "https", 1)
@@ -71,9 +71,9 @@ func (b *backup) download(ctx context.Context, std streams, to io.Writer) (size 
 
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	body := &stallGuard{limit: max(side.Timeout, b.wait)}
-	body.timer = time.AfterFunc(body.limit, func() {
-		cancel(fmt.Errorf("no data received from the server for %v: use --timeout to wait longer", body.limit))
+	body := &stallGuard{timeout: max(side.Timeout, b.wait)}
+	body.timer = time.AfterFunc(body.timeout, func() {
+		cancel(fmt.Errorf("no data received from the server for %v: use --timeout to wait longer", body.timeout))
 	})
 	defer body.timer.Stop()
 	defer func() {
@@ -124,14 +124,14 @@ func askByNameOrAddress(transport *http.Transport, r *http.Request) (*http.Respo
 // stallGuard detects a server that has stopped sending data. Its timer runs only during a Read, so time spent writing
 // the backup does not count toward the timeout.
 type stallGuard struct {
-	from  io.Reader
-	timer *time.Timer
-	limit time.Duration
+	from    io.Reader
+	timer   *time.Timer
+	timeout time.Duration
 }
 
 // Read implements io.Reader.
 func (g *stallGuard) Read(b []byte) (int, error) {
-	g.timer.Reset(g.limit)
+	g.timer.Reset(g.timeout)
 	defer g.timer.Stop()
 	return g.from.Read(b)
 }

@@ -69,54 +69,54 @@ func TestBackupAndRestore(t *testing.T) {
 }
 
 // A server whose log is removed ends with an error. The next one says that it has made a new log.
-func TestServeARemovedFolder(t *testing.T) {
+func TestServeARemovedDirectory(t *testing.T) {
 	t.Parallel()
 	if runtime.GOOS == "windows" {
 		t.Skip("Windows does not remove open files")
 	}
-	folder := filepath.Join(t.TempDir(), "db")
-	args := []string{"--tcp", "127.0.0.1:0", "--http", "127.0.0.1:0", "--db", folder}
+	dir := filepath.Join(t.TempDir(), "db")
+	args := []string{"--tcp", "127.0.0.1:0", "--http", "127.0.0.1:0", "--db", dir}
 	p := start(t, args...)
-	require.NoError(t, os.RemoveAll(folder))
+	require.NoError(t, os.RemoveAll(dir))
 	require.Error(t, p.cmd.Wait())
 	require.Equal(t, exitFailed, p.cmd.ProcessState.ExitCode())
-	require.Contains(t, p.stderr.String(), "eventstore: "+filepath.Join(folder, "eventstore.db")+": the file was removed or replaced")
+	require.Contains(t, p.stderr.String(), "eventstore: "+filepath.Join(dir, "eventstore.db")+": the file was removed or replaced")
 
 	p = start(t, args...)
 	require.Zero(t, p.end(t, syscall.SIGTERM))
 	require.Contains(t, p.stderr.String(), "no database found, created a new one")
-	require.Contains(t, p.stderr.String(), folder)
+	require.Contains(t, p.stderr.String(), dir)
 }
 
 // The error about a damaged log names the file and the command that saves the events that can be read.
 func TestSalvageADamagedLog(t *testing.T) {
 	t.Parallel()
-	folder, saved := filepath.Join(t.TempDir(), "db"), filepath.Join(t.TempDir(), "saved")
-	serve := func(folder string) []string {
-		return []string{"--tcp", "127.0.0.1:0", "--http", "127.0.0.1:0", "--db", folder}
+	dir, saved := filepath.Join(t.TempDir(), "db"), filepath.Join(t.TempDir(), "saved")
+	serve := func(dir string) []string {
+		return []string{"--tcp", "127.0.0.1:0", "--http", "127.0.0.1:0", "--db", dir}
 	}
-	p := start(t, serve(folder)...)
+	p := start(t, serve(dir)...)
 	target := func() string { return strings.Replace(p.tcp, "://", "://admin:changeit@", 1) }
 	for _, word := range []string{"first", "second", "third"} {
 		code, _, stderr := runWith(t, `{"a":"`+word+`"}`, "append", "s", "--connect", target())
 		require.Zero(t, code, stderr)
 	}
 	p.stop(t)
-	path := filepath.Join(folder, "eventstore.db")
+	path := filepath.Join(dir, "eventstore.db")
 	file, err := os.ReadFile(path)
 	require.NoError(t, err)
 	require.NoError(t, os.WriteFile(path, bytes.ReplaceAll(file, []byte("second"), []byte("Second")), 0o600))
 
-	code, _, stderr := runProgram(t, append([]string{"serve"}, serve(folder)...)...)
+	code, _, stderr := runProgram(t, append([]string{"serve"}, serve(dir)...)...)
 	require.Equal(t, exitFailed, code)
 	require.Contains(t, stderr, path+": the file is damaged: checksum mismatch in the records starting at position C:")
-	require.Contains(t, stderr, "eventstore salvage --db "+strconv.Quote(folder)+" --to NEW_DIR")
+	require.Contains(t, stderr, "eventstore salvage --db "+strconv.Quote(dir)+" --to NEW_DIR")
 
-	code, stdout, stderr := runProgram(t, "salvage", "--db", folder, "--to", saved)
+	code, stdout, stderr := runProgram(t, "salvage", "--db", dir, "--to", saved)
 	require.Zero(t, code, stderr)
 	require.Contains(t, stderr, "have a checksum mismatch")
 	require.Contains(t, stdout, `{"stream":"s","firstLost":1,"lastLost":1}`)
-	code, _, stderr = runProgram(t, "salvage", "--db", folder, "--to", saved)
+	code, _, stderr = runProgram(t, "salvage", "--db", dir, "--to", saved)
 	require.Equal(t, exitFailed, code)
 	require.Contains(t, stderr, "already contains a database")
 	p = start(t, serve(saved)...)
@@ -150,9 +150,9 @@ func TestABackupIsADatabase(t *testing.T) {
 		{"HTTP/1.1 502 Bad Gateway\r\n\r\nno", "502 Bad Gateway", false},
 		{"HTTP/1.1 502 Bad Gateway\r\n\r\nno", "no data received from the server for 7s", true},
 	} {
-		folder := t.TempDir()
+		dir := t.TempDir()
 		synctest.Test(t, func(t *testing.T) {
-			b := backup{File: filepath.Join(folder, "backup.db")}
+			b := backup{File: filepath.Join(dir, "backup.db")}
 			b.Connect = "http://admin:changeit@127.0.0.1"
 			require.NoError(t, b.check())
 			b.dial = func(context.Context, string, string) (net.Conn, error) {
@@ -166,9 +166,9 @@ func TestABackupIsADatabase(t *testing.T) {
 				}()
 				return near, nil
 			}
-			require.ErrorContains(t, b.Run(t.Context(), streams{}), c.want)
+			require.ErrorContains(t, b.Run(t.Context(), stdio{}), c.want)
 		})
-		left, err := os.ReadDir(folder)
+		left, err := os.ReadDir(dir)
 		require.NoError(t, err)
 		require.Empty(t, left)
 	}
@@ -184,7 +184,7 @@ func TestABackupReachesAServerByItsName(t *testing.T) {
 	b.dial = func(ctx context.Context, network, _ string) (net.Conn, error) {
 		return new(net.Dialer).DialContext(ctx, network, strings.TrimPrefix(srv.HTTPURL(), "http://"))
 	}
-	size, err := b.download(t.Context(), streams{}, io.Discard)
+	size, err := b.download(t.Context(), stdio{}, io.Discard)
 	require.NoError(t, err)
 	require.Positive(t, size)
 }

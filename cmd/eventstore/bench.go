@@ -70,8 +70,8 @@ type measurement struct {
 }
 
 // run runs one benchmark on a new stream, prints the result, and deletes the stream.
-func (b *bench) run(ctx context.Context, std streams, name string, measure func(context.Context) (measurement, error)) error {
-	return b.manage(ctx, std, func(c *eventstore.Client) error {
+func (b *bench) run(ctx context.Context, std stdio, name string, measure func(context.Context) (measurement, error)) error {
+	return b.withWatchedClient(ctx, std, func(c *eventstore.Client) error {
 		b.client, b.stream, b.data = c, "bench-"+uuid.NewString(), bytes.Repeat([]byte("x"), b.Size)
 		m, err := measure(ctx)
 		if err == nil {
@@ -79,10 +79,10 @@ func (b *bench) run(ctx context.Context, std streams, name string, measure func(
 		}
 
 		// Delete the stream even if the user has interrupted the benchmark.
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), connectLimit)
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), connectTimeout)
 		defer cancel()
-		if _, failed := c.Delete(ctx, b.stream, eventstore.Any); err == nil {
-			return failed
+		if _, deleteErr := c.Delete(ctx, b.stream, eventstore.Any); err == nil {
+			return deleteErr
 		}
 		return err
 	})
@@ -109,12 +109,12 @@ func (m measurement) row(name string, events int64) benchRow {
 	}
 }
 
-// each runs call b.Count times, spread over b.Workers goroutines, and times every call. The first error cancels the
+// runCalls runs call b.Count times, spread over b.Workers goroutines, and times every call. The first error cancels the
 // remaining calls.
-func (b *bench) each(ctx context.Context, call func(ctx context.Context, i int) error) (measurement, error) {
+func (b *bench) runCalls(ctx context.Context, call func(ctx context.Context, i int) error) (measurement, error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	calls, begun := make([]time.Duration, b.Count), time.Now()
+	calls, startedAt := make([]time.Duration, b.Count), time.Now()
 	var next atomic.Int64
 	var workers sync.WaitGroup
 
@@ -131,7 +131,7 @@ func (b *bench) each(ctx context.Context, call func(ctx context.Context, i int) 
 	}
 	workers.Wait()
 
-	return measurement{calls, time.Since(begun)}, context.Cause(ctx)
+	return measurement{calls, time.Since(startedAt)}, context.Cause(ctx)
 }
 
 // append appends one batch of events, and attaches metadata to the last event.
@@ -146,7 +146,7 @@ func (b *bench) append(ctx context.Context, metadata []byte) error {
 }
 
 func (b *bench) appendAll(ctx context.Context) (measurement, error) {
-	return b.each(ctx, func(ctx context.Context, _ int) error { return b.append(ctx, nil) })
+	return b.runCalls(ctx, func(ctx context.Context, _ int) error { return b.append(ctx, nil) })
 }
 
 type benchAppend struct {
@@ -154,7 +154,7 @@ type benchAppend struct {
 }
 
 // Run measures appends.
-func (b *benchAppend) Run(ctx context.Context, std streams) error {
+func (b *benchAppend) Run(ctx context.Context, std stdio) error {
 	return b.run(ctx, std, "append", b.appendAll)
 }
 
@@ -163,12 +163,12 @@ type benchRead struct {
 }
 
 // Run measures reads. It reads each event once.
-func (b *benchRead) Run(ctx context.Context, std streams) error {
+func (b *benchRead) Run(ctx context.Context, std stdio) error {
 	return b.run(ctx, std, "read", func(ctx context.Context) (measurement, error) {
 		if m, err := b.appendAll(ctx); err != nil {
 			return m, err
 		}
-		return b.each(ctx, func(ctx context.Context, i int) error {
+		return b.runCalls(ctx, func(ctx context.Context, i int) error {
 			page, err := b.client.ReadPage(ctx, b.stream, eventstore.At(int64(i)*int64(b.Batch)), b.Batch)
 			if err == nil && len(page.Events) != b.Batch {
 				err = fmt.Errorf("a read of %s returned %d events instead of %d", b.stream, len(page.Events), b.Batch)
@@ -184,7 +184,7 @@ type benchFollow struct {
 
 // Run measures how long events take to reach a subscription. The last event of each append carries the append's start
 // time in its metadata.
-func (b *benchFollow) Run(ctx context.Context, std streams) error {
+func (b *benchFollow) Run(ctx context.Context, std stdio) error {
 	return b.run(ctx, std, "follow", func(ctx context.Context) (m measurement, err error) {
 		ctx, cancel := context.WithCancelCause(ctx)
 		defer cancel(nil)
@@ -194,12 +194,12 @@ func (b *benchFollow) Run(ctx context.Context, std streams) error {
 		}
 		defer func() { err = errors.Join(err, s.Close()) }()
 
-		begun := time.Now()
+		startedAt := time.Now()
 		var writer sync.WaitGroup
 		defer writer.Wait()
 		writer.Go(func() {
-			send := func(ctx context.Context, _ int) error { return b.append(ctx, []byte(time.Since(begun).String())) }
-			if _, err := b.each(ctx, send); err != nil {
+			send := func(ctx context.Context, _ int) error { return b.append(ctx, []byte(time.Since(startedAt).String())) }
+			if _, err := b.runCalls(ctx, send); err != nil {
 				cancel(err)
 			}
 		})
@@ -211,7 +211,7 @@ func (b *benchFollow) Run(ctx context.Context, std streams) error {
 				return m, context.Cause(ctx)
 			}
 			if sent, err := time.ParseDuration(string(e.Original().Metadata)); err == nil {
-				m.total = time.Since(begun)
+				m.total = time.Since(startedAt)
 				m.calls = append(m.calls, m.total-sent)
 			}
 		}

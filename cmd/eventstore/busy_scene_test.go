@@ -192,7 +192,7 @@ func (s *busyScene) command(args ...string) string {
 	}
 	var stdout, stderr locked.Text
 	parsed.BindTo(s.ctx, (*context.Context)(nil))
-	err = parsed.Run(streams{out: &stdout, err: &stderr})
+	err = parsed.Run(stdio{out: &stdout, err: &stderr})
 	require.NoError(s.t, err, "%s\n%s", stdout.String(), stderr.String())
 	return stdout.String()
 }

@@ -52,9 +52,9 @@ func trustOnly(server *tls.Config) *tls.Config {
 	}
 }
 
-// followAuthorities loads the tlsCA file for all HTTP clients created from now on, and reloads it when it changes.
+// watchCAFile loads the tlsCA file for all HTTP clients created from now on, and reloads it when it changes.
 // Otherwise, each new client would read the file itself, and fail if a renewal had only half written it.
-func (r *remote) followAuthorities(log *slog.Logger) error {
+func (r *remote) watchCAFile(log *slog.Logger) error {
 	var o targets.Options
 	o.Logger = log
 	(*targets.Target)(&r.target).Apply(&o)

@@ -97,7 +97,7 @@ func TestAHalfFinishedRenewalIsLoggedOnce(t *testing.T) {
 	require.NoError(t, err)
 	var r remote
 	require.NoError(t, r.resolve("--connect", "tls://127.0.0.1?tlsCA="+url.QueryEscape(cert), ""))
-	require.NoError(t, r.followAuthorities(log))
+	require.NoError(t, r.watchCAFile(log))
 
 	require.NoError(t, os.Remove(cert))
 	for range 3 {

@@ -125,7 +125,7 @@ func TestAppendNamesTheEncodingOfAFile(t *testing.T) {
 	}
 }
 
-func TestAppendRefusesALineThatIsTooLong(t *testing.T) {
+func TestAppendRejectsALineThatIsTooLong(t *testing.T) {
 	testenv.FullLaneOnly(t)
 	code, _, stderr := runWith(t, "1\n"+strings.Repeat("x", 64<<20), "append", "s", "--connect="+target(t))
 	require.Equal(t, exitFailed, code)
@@ -366,7 +366,7 @@ func TestCommandsPrintNoWarningsOfTheClient(t *testing.T) {
 	var log strings.Builder
 	defer slog.SetDefault(slog.Default())
 	slog.SetDefault(slog.New(slog.NewTextHandler(&log, nil)))
-	require.NoError(t, to.withClient(t.Context(), streams{}, func(c *eventstore.Client) error {
+	require.NoError(t, to.withClient(t.Context(), stdio{}, func(c *eventstore.Client) error {
 		c.Logger().Warn("a warning")
 		return nil
 	}))

@@ -31,7 +31,7 @@ type nodeRow struct {
 }
 
 // Run prints the nodes listed in the server's gossip.
-func (c *clusterNodes) Run(ctx context.Context, std streams) error {
+func (c *clusterNodes) Run(ctx context.Context, std stdio) error {
 	return c.withAdmin(ctx, std, func(a *admin.Admin) error {
 		info, err := a.Info(ctx)
 		if err != nil {

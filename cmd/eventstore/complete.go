@@ -17,8 +17,8 @@ import (
 
 // Limits for shell completions that have to query the server.
 const (
-	completionTime    = time.Second
-	completionStreams = 1000 // maximum number of stream names to suggest
+	completionTimeout    = time.Second
+	maxStreamCompletions = 1000 // maximum number of stream names to suggest
 )
 
 // completions returns the values that the shell should suggest for a flag or argument. It returns nil on failure.
@@ -51,7 +51,7 @@ func completions(ctx context.Context, r program.Request) []string {
 // askServer calls list to fetch suggestions from the server that the command would use, and sorts them. list gets no
 // standard streams, so it cannot prompt for a password or print anything.
 func askServer(ctx context.Context, r program.Request, list func(context.Context, *remote, program.Request) ([]string, error)) []string {
-	ctx, cancel := context.WithTimeout(ctx, completionTime)
+	ctx, cancel := context.WithTimeout(ctx, completionTimeout)
 	defer cancel()
 
 	to := httpConnection{connection: connection{Connect: r.Given["connect"]}, HTTP: r.Given["http"]}
@@ -78,13 +78,13 @@ func streamNames(ctx context.Context, to *remote, r program.Request) (names []st
 		names = append(names, eventstore.AllStreams)
 	}
 
-	err = to.withClient(ctx, streams{}, func(c *eventstore.Client) error {
+	err = to.withClient(ctx, stdio{}, func(c *eventstore.Client) error {
 		seen := map[string]bool{}
 		for resolved, err := range c.ReadAll(ctx, eventstore.End, where, eventstore.Backward(), eventstore.RawLinks(), eventstore.Borrowed()) {
 			if err != nil && ctx.Err() == nil {
 				return err
 			}
-			if err != nil || len(names) >= completionStreams {
+			if err != nil || len(names) >= maxStreamCompletions {
 				break
 			}
 
@@ -122,7 +122,7 @@ func groupNames(ctx context.Context, to *remote, r program.Request) (names []str
 	}
 
 	// Read the groups from their configuration stream first, because that works without the HTTP API.
-	err = to.withClient(ctx, streams{}, func(c *eventstore.Client) error {
+	err = to.withClient(ctx, stdio{}, func(c *eventstore.Client) error {
 		groups, err := groupconfig.Read(ctx, c)
 		for _, g := range groups {
 			add(g.Stream, g.Name)
@@ -132,7 +132,7 @@ func groupNames(ctx context.Context, to *remote, r program.Request) (names []str
 
 	// If the user may not read the configuration, fall back to the HTTP API, which needs no administrator.
 	if errors.Is(err, eventstore.ErrAccessDenied) {
-		err = to.withLeader(ctx, streams{}, func(a *admin.Admin) error {
+		err = to.withLeader(ctx, stdio{}, func(a *admin.Admin) error {
 			groups, err := a.Groups(ctx)
 			for _, g := range groups {
 				add(g.Stream, g.Name)
@@ -144,7 +144,7 @@ func groupNames(ctx context.Context, to *remote, r program.Request) (names []str
 }
 
 func userNames(ctx context.Context, to *remote, _ program.Request) (names []string, err error) {
-	err = to.withAdmin(ctx, streams{}, func(a *admin.Admin) error {
+	err = to.withAdmin(ctx, stdio{}, func(a *admin.Admin) error {
 		users, err := a.Users(ctx)
 		for _, u := range users {
 			names = append(names, u.Login)
@@ -155,7 +155,7 @@ func userNames(ctx context.Context, to *remote, _ program.Request) (names []stri
 }
 
 func projectionNames(ctx context.Context, to *remote, _ program.Request) (names []string, err error) {
-	err = to.withLeader(ctx, streams{}, func(a *admin.Admin) error {
+	err = to.withLeader(ctx, stdio{}, func(a *admin.Admin) error {
 		projections, err := a.Projections(ctx)
 		for _, p := range projections {
 			names = append(names, p.Name)

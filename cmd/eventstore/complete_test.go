@@ -32,7 +32,7 @@ func TestCompletionDoesNotWaitForASilentServer(t *testing.T) {
 				to.dial = network.Dial
 				return list(ctx, to, r)
 			}))
-			require.Equal(t, completionTime, time.Since(begun), url)
+			require.Equal(t, completionTimeout, time.Since(begun), url)
 		})
 	}
 }
@@ -44,6 +44,6 @@ func TestAFailedCompletionPrintsNothing(t *testing.T) {
 	t.Cleanup(func() { require.NoError(t, silent.Close()) })
 	var out strings.Builder
 	args := []string{"__complete-words", "read", "--connect", "tcp://" + silent.Addr().String(), "$"}
-	require.Zero(t, run(t.Context(), args, streams{out: &out, err: &out}))
+	require.Zero(t, run(t.Context(), args, stdio{out: &out, err: &out}))
 	require.Empty(t, out.String())
 }

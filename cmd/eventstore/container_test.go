@@ -57,8 +57,8 @@ func newImage(t *testing.T, variables string) *image {
 		return args[1:]
 	}
 	i.entrypoint, i.health = command("ENTRYPOINT"), command("HEALTHCHECK .* CMD")
-	for _, folder := range regexp.MustCompile(`(?m)^WORKDIR (/lib/\w+)`).FindAllSubmatch(text, -1) {
-		require.NoError(t, os.MkdirAll(filepath.Join(i.root, "var", string(folder[1])), 0o700))
+	for _, dir := range regexp.MustCompile(`(?m)^WORKDIR (/lib/\w+)`).FindAllSubmatch(text, -1) {
+		require.NoError(t, os.MkdirAll(filepath.Join(i.root, "var", string(dir[1])), 0o700))
 	}
 	return i
 }

@@ -41,8 +41,8 @@ type savedContext struct {
 	HTTP     string `json:"http,omitempty"`
 }
 
-// contextFolder returns the directory in which contexts are stored.
-func contextFolder() (string, error) {
+// contextDir returns the directory in which contexts are stored.
+func contextDir() (string, error) {
 	base, err := os.UserConfigDir()
 	if set := os.Getenv("XDG_CONFIG_HOME"); set != "" { // UserConfigDir ignores this variable on macOS and Windows
 		base, err = set, nil
@@ -54,18 +54,18 @@ func contextPath(name string) (string, error) {
 	if !contextName.MatchString(name) {
 		return "", errors.New("a context name must consist of 1 to 64 letters, digits, hyphens and underscores")
 	}
-	folder, err := contextFolder()
-	return filepath.Join(folder, name+".json"), err
+	dir, err := contextDir()
+	return filepath.Join(dir, name+".json"), err
 }
 
 // contextNames returns the names of the contexts, sorted.
 func contextNames() (names []string, err error) {
-	folder, err := contextFolder()
+	dir, err := contextDir()
 	if err != nil {
 		return nil, err
 	}
 
-	files, err := os.ReadDir(folder)
+	files, err := os.ReadDir(dir)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
 	}
@@ -129,7 +129,7 @@ func (a *addContext) Validate() (err error) {
 }
 
 // Run stores the context in a file that only its owner can read.
-func (a *addContext) Run(ctx context.Context, std streams) error {
+func (a *addContext) Run(ctx context.Context, std stdio) error {
 	path, err := contextPath(a.Name)
 	if err != nil {
 		return err
@@ -172,14 +172,14 @@ func (a *addContext) Run(ctx context.Context, std streams) error {
 	return std.doneUnless(err, "Added the context %q", a.Name)
 }
 
-// loginLimit is the timeout for checking credentials. It allows for a newly started server, which may reject valid
+// loginTimeout is the timeout for checking credentials. It allows for a newly started server, which may reject valid
 // credentials for 3 seconds.
-const loginLimit = 6 * time.Second
+const loginTimeout = 6 * time.Second
 
 // checkLogin returns an error if the server rejects the credentials. An unreachable server only causes a warning,
 // because scripts often add a context before they start its server.
-func checkLogin(ctx context.Context, std streams, r *remote) error {
-	limited, cancel := context.WithTimeout(ctx, loginLimit)
+func checkLogin(ctx context.Context, std stdio, r *remote) error {
+	limited, cancel := context.WithTimeout(ctx, loginTimeout)
 	defer cancel()
 	err := r.withClient(limited, std, func(*eventstore.Client) error { return nil }, eventstore.WithAuthenticate())
 
@@ -203,21 +203,21 @@ type listContexts struct {
 }
 
 // Run prints the contexts.
-func (l *listContexts) Run(std streams) error {
+func (l *listContexts) Run(std stdio) error {
 	type row struct {
 		Name    string `json:"name"`
 		Target  string `json:"target"`
 		HTTP    string `json:"http,omitempty"`
 		Default *bool  `json:"default,omitempty"` // true for the default context, otherwise nil
 	}
-	names, unlisted := contextNames()
+	names, listErr := contextNames()
 	chosen, failed := defaultContext()
 
 	var rows []row
 	for _, name := range names {
 		saved, err := findContext(name)
-		target, invalid := eventstore.ParseTarget(saved.Target)
-		if err = cmp.Or(err, invalid); err == nil {
+		target, parseErr := eventstore.ParseTarget(saved.Target)
+		if err = cmp.Or(err, parseErr); err == nil {
 			r := row{Name: name, Target: withoutPassword(target), HTTP: secure.HidePassword(saved.HTTP)}
 			if isDefault := name == chosen; isDefault {
 				r.Default = &isDefault
@@ -227,7 +227,7 @@ func (l *listContexts) Run(std streams) error {
 		failed = errors.Join(failed, err)
 	}
 
-	return errors.Join(printRows(l.output, std, rows...), unlisted, failed)
+	return errors.Join(printRows(l.output, std, rows...), listErr, failed)
 }
 
 type deleteContext struct {
@@ -235,7 +235,7 @@ type deleteContext struct {
 }
 
 // Run deletes the context's file. If it was the default context, Run also clears the default.
-func (d *deleteContext) Run(std streams) error {
+func (d *deleteContext) Run(std stdio) error {
 	path, err := contextPath(d.Name)
 	if err == nil {
 		err = os.Remove(path)

@@ -18,8 +18,8 @@ const defaultFile = "default"
 // defaultContext returns the name of the default context, or "" if none is set. It does not check that the context
 // exists.
 func defaultContext() (string, error) {
-	folder, err := contextFolder()
-	path := filepath.Join(folder, defaultFile)
+	dir, err := contextDir()
+	path := filepath.Join(dir, defaultFile)
 	if err == nil {
 		_, err = os.Lstat(path)
 	}
@@ -37,11 +37,11 @@ func defaultContext() (string, error) {
 
 // setDefaultContext makes name the default context. An empty name clears the default.
 func setDefaultContext(name string) error {
-	folder, err := contextFolder()
+	dir, err := contextDir()
 	if err != nil {
 		return err
 	}
-	path := filepath.Join(folder, defaultFile)
+	path := filepath.Join(dir, defaultFile)
 
 	if name == "" {
 		if err := os.Remove(path); !errors.Is(err, fs.ErrNotExist) {
@@ -51,7 +51,7 @@ func setDefaultContext(name string) error {
 	}
 
 	// Write a temporary file and rename it, so that a concurrent command never reads an empty file.
-	next, err := os.CreateTemp(folder, defaultFile+".incomplete-*")
+	next, err := os.CreateTemp(dir, defaultFile+".incomplete-*")
 	if err != nil {
 		return err
 	}
@@ -78,7 +78,7 @@ func (u *useContext) Validate() error {
 }
 
 // Run sets the default context.
-func (u *useContext) Run(std streams) error {
+func (u *useContext) Run(std stdio) error {
 	if !u.None {
 		if names, err := contextNames(); !slices.Contains(names, u.Name) {
 			return cmp.Or(err, errNoContext)

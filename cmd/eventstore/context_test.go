@@ -15,7 +15,7 @@ import (
 	"github.com/goeventstore/eventstore/server"
 )
 
-func TestAContextWithAWrongPasswordIsRefused(t *testing.T) {
+func TestAContextWithAWrongPasswordIsRejected(t *testing.T) {
 	t.Parallel()
 	overTCP, overGRPC := target(t), strings.TrimPrefix(targetOverGRPC(t, server.Dialect261()), "--connect=")
 	for name, to := range map[string]string{"tcp": overTCP, "grpc": overGRPC} {
@@ -48,14 +48,14 @@ func TestAServerThatCannotBeReachedIsOnlyAWarning(t *testing.T) {
 			}
 			var stderr strings.Builder
 			begun := time.Now()
-			require.NoError(t, checkLogin(t.Context(), streams{err: &stderr}, &c.remote))
-			require.LessOrEqual(t, time.Since(begun), loginLimit)
+			require.NoError(t, checkLogin(t.Context(), stdio{err: &stderr}, &c.remote))
+			require.LessOrEqual(t, time.Since(begun), loginTimeout)
 			require.Regexp(t, `^Warning: could not check the credentials: .*127\.0\.0\.1.*\n$`, stderr.String())
 			require.NotRegexp(t, "--timeout|s3cret", stderr.String())
 
 			interrupted, cancel := context.WithTimeout(t.Context(), time.Second)
 			defer cancel()
-			require.ErrorIs(t, checkLogin(interrupted, streams{err: &stderr}, &c.remote), errInterrupted)
+			require.ErrorIs(t, checkLogin(interrupted, stdio{err: &stderr}, &c.remote), errInterrupted)
 		})
 	}
 }
@@ -64,13 +64,13 @@ func TestAServerThatCannotBeReachedIsOnlyAWarning(t *testing.T) {
 func TestTheFileOfTheDefaultContext(t *testing.T) {
 	t.Setenv("XDG_CONFIG_HOME", t.TempDir())
 	t.Setenv(urlVariable, "")
-	folder := filepath.Join(os.Getenv("XDG_CONFIG_HOME"), "eventstore", "contexts")
+	dir := filepath.Join(os.Getenv("XDG_CONFIG_HOME"), "eventstore", "contexts")
 	succeed(t, "", "context", "add", "old", "tcp://old:1123")
 	succeed(t, "", "context", "use", "old")
-	stored, err := os.ReadFile(filepath.Join(folder, "default"))
+	stored, err := os.ReadFile(filepath.Join(dir, "default"))
 	require.NoError(t, err)
 	require.Equal(t, "old\n", string(stored))
-	files, err := os.ReadDir(folder)
+	files, err := os.ReadDir(dir)
 	require.NoError(t, err)
 	require.Len(t, files, 2)
 	var c connection
@@ -78,9 +78,9 @@ func TestTheFileOfTheDefaultContext(t *testing.T) {
 	require.Equal(t, "old:1123", c.target.Addr)
 
 	// An older release deletes the context, and leaves the default. No command may then go to another server.
-	require.NoError(t, os.Remove(filepath.Join(folder, "old.json")))
+	require.NoError(t, os.Remove(filepath.Join(dir, "old.json")))
 	require.ErrorContains(t, new(connection).check(), `eventstore context use): no context named "old"`)
-	require.NoError(t, os.WriteFile(filepath.Join(folder, "default"), []byte("tcp://other"), 0o600))
+	require.NoError(t, os.WriteFile(filepath.Join(dir, "default"), []byte("tcp://other"), 0o600))
 	require.ErrorContains(t, new(connection).check(), "does not name a context")
 
 	succeed(t, "", "context", "use", "--none")

@@ -11,9 +11,9 @@ import (
 
 // The dev command must exit and remove its certificate no matter what happens to its parent process.
 
-// untilParentEnds returns a context that is canceled when the terminal hangs up or, if withStdin is set, when in
+// untilParentExits returns a context that is canceled when the terminal hangs up or, if withStdin is set, when in
 // reaches EOF. The caller must call stop.
-func untilParentEnds(ctx context.Context, in io.Reader, withStdin bool) (_ context.Context, stop func()) {
+func untilParentExits(ctx context.Context, in io.Reader, withStdin bool) (_ context.Context, stop func()) {
 	// Catch SIGPIPE until stop is called, so that writing to a closed pipe fails instead of killing the process.
 	// Nothing needs to receive from the channel.
 	brokenPipes := make(chan os.Signal, 1)
@@ -40,5 +40,5 @@ func untilParentEnds(ctx context.Context, in io.Reader, withStdin bool) (_ conte
 	}
 }
 
-// logPatience is how long shutdown may block on writing the log when nothing is reading standard error.
-const logPatience = time.Second
+// logFlushTimeout is how long shutdown may block on writing the log when nothing is reading standard error.
+const logFlushTimeout = time.Second

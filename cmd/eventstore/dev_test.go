@@ -101,11 +101,11 @@ func TestDevWithTLSAndFaults(t *testing.T) {
 	require.Empty(t, left)
 }
 
-func TestDevKeepsEventsInAFolder(t *testing.T) {
+func TestDevKeepsEventsInADirectory(t *testing.T) {
 	t.Parallel()
-	folder := t.TempDir()
+	dir := t.TempDir()
 	for _, expected := range []string{"none", "0"} {
-		line, stop := startDev(t, "--db", folder)
+		line, stop := startDev(t, "--db", dir)
 		code, _, stderr := runWith(t, "{}", "append", "account-7", "--expected", expected, "--connect", line())
 		require.Zero(t, code, stderr)
 		tcpTarget(t, line())
@@ -120,7 +120,7 @@ func TestDevShowsThePageOnATerminal(t *testing.T) {
 		hints, stderr := io.Pipe()
 		code := make(chan int, 1)
 		go func() {
-			code <- run(ctx, append([]string{"dev", "--port", "0"}, args...), streams{out: io.Discard, err: stderr, errTerminal: true})
+			code <- run(ctx, append([]string{"dev", "--port", "0"}, args...), stdio{out: io.Discard, err: stderr, errTerminal: true})
 			_ = stderr.Close()
 		}()
 		hint, err := bufio.NewReader(hints).ReadString('\n')
@@ -145,7 +145,7 @@ func TestDevExitsAlthoughItsLogIsBlocked(t *testing.T) {
 	unread, log := io.Pipe()
 	defer func() { require.NoError(t, unread.Close()) }()
 	args := strings.Fields("dev --port 0 --exit-with-stdin --log text")
-	require.Zero(t, run(t.Context(), args, streams{in: strings.NewReader(""), out: io.Discard, err: log}))
+	require.Zero(t, run(t.Context(), args, stdio{in: strings.NewReader(""), out: io.Discard, err: log}))
 }
 
 func TestDevRemovesItsCertificateAfterItsParentHasDied(t *testing.T) {
@@ -163,7 +163,7 @@ func TestDevRemovesItsCertificateAfterItsParentHasDied(t *testing.T) {
 	require.Empty(t, left)
 }
 
-func TestDevRefusesWrongFlags(t *testing.T) {
+func TestDevRejectsWrongFlags(t *testing.T) {
 	t.Parallel()
 	for args, want := range map[string]string{
 		"--port 65530 --cluster 3": "--port must be between 0 and 65515, got 65530",
@@ -175,7 +175,7 @@ func TestDevRefusesWrongFlags(t *testing.T) {
 		"--dialect new":            "--dialect",
 	} {
 		var stderr strings.Builder
-		require.Equal(t, exitUsage, run(t.Context(), strings.Fields("dev "+args), streams{out: io.Discard, err: &stderr}), args)
+		require.Equal(t, exitUsage, run(t.Context(), strings.Fields("dev "+args), stdio{out: io.Discard, err: &stderr}), args)
 		require.Contains(t, stderr.String(), want)
 	}
 }

@@ -69,7 +69,7 @@ func isLocal(host string) bool {
 
 // checkPasswords returns an error if other machines could connect while the --db directory still has a default
 // password. It does nothing with --insecure.
-func (s *serve) checkPasswords(ctx context.Context, std streams) (err error) {
+func (s *serve) checkPasswords(ctx context.Context, std stdio) (err error) {
 	exposed := false
 	for _, l := range s.listeners() {
 		host, _, _ := net.SplitHostPort(l.addr) // already validated by checkAddress

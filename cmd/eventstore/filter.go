@@ -78,8 +78,8 @@ func (s source) dropsLinks() bool {
 	return s.stream == eventstore.AllStreams && (s.noLinks || s.noSystem)
 }
 
-// picks reports whether e passes the client-side filters.
-func (s source) picks(e *eventstore.ResolvedEvent) bool {
+// matches reports whether e passes the client-side filters.
+func (s source) matches(e *eventstore.ResolvedEvent) bool {
 	isRawLink := e.All && e.Original().Type == "$>"
 	isLink := e.Link != nil || isRawLink
 	if s.noLinks && isLink {
@@ -88,11 +88,11 @@ func (s source) picks(e *eventstore.ResolvedEvent) bool {
 
 	// Outside $all, apply --no-system to the link's target. Otherwise, it would hide everything in a stream such as
 	// $ce-account.
-	judged := printedEvent(e)
+	subject := printedEvent(e)
 	if e.All {
-		judged = e.Original()
+		subject = e.Original()
 	}
-	if s.noSystem && (strings.HasPrefix(judged.Type, "$") || strings.HasPrefix(judged.Stream, "$")) {
+	if s.noSystem && (strings.HasPrefix(subject.Type, "$") || strings.HasPrefix(subject.Stream, "$")) {
 		return false
 	}
 
@@ -120,7 +120,7 @@ func (s source) events(
 	return func(yield func(eventstore.ResolvedEvent, error) bool) {
 		left := count
 		for e, err := range c.ReadStream(ctx, s.stream, from, opts...) {
-			if err == nil && !s.picks(&e) {
+			if err == nil && !s.matches(&e) {
 				continue
 			}
 			if left--; !yield(e, err) || left == 0 {

@@ -71,7 +71,7 @@ func splitListenAddress(addr string) (host, port string, err error) {
 }
 
 // Run runs the gateway until ctx is done.
-func (c *gatewayCommand) Run(ctx context.Context, std streams) error {
+func (c *gatewayCommand) Run(ctx context.Context, std stdio) error {
 	log := logger(c.Log, std.err, slog.LevelInfo)
 	secure, err := loadCertificate(c.TLSCert, c.TLSKey, log)
 	if err != nil {

@@ -23,7 +23,7 @@ func TestGateway(t *testing.T) {
 
 	var stderr bytes.Buffer
 	args := []string{"gateway", "--listen", "127.0.0.1:0", "--gossip", "127.0.0.1:0", "--connect", target}
-	require.Equal(t, exitFailed, run(t.Context(), args, streams{err: &stderr}))
+	require.Equal(t, exitFailed, run(t.Context(), args, stdio{err: &stderr}))
 	require.Contains(t, stderr.String(), "tls=false")
 
 	args[len(args)-1] += "?tls=false"

@@ -36,15 +36,15 @@ type oneGroup struct {
 
 func (g *oneGroup) String() string { return fmt.Sprintf("the group %q of %q", g.Group, g.Stream) }
 
-// tcpLimit is the timeout for the optional TCP connection of a groups command. If it expires, the command continues
+// tcpTimeout is the timeout for the optional TCP connection of a groups command. If it expires, the command continues
 // without that connection.
-const tcpLimit = 2 * time.Second
+const tcpTimeout = 2 * time.Second
 
 // withGroups calls f with an HTTP client for the leader that can also read the internal streams of groups.
 //
 // Servers before version 20 need TCP for those reads, and the HTTP client cannot derive the TCP address from --http. In
 // that case, withGroups opens the connection for it, if possible.
-func (c *httpConnection) withGroups(ctx context.Context, std streams, f func(*admin.Admin) error) error {
+func (c *httpConnection) withGroups(ctx context.Context, std stdio, f func(*admin.Admin) error) error {
 	return c.withLeader(ctx, std, func(a *admin.Admin) error {
 		// If the user gave only --http, do not connect to the default address. It may belong to a different server.
 		builtIn := c.Connect == "" && os.Getenv(urlVariable) == "" && c.target.Addr == "127.0.0.1:1113"
@@ -52,7 +52,7 @@ func (c *httpConnection) withGroups(ctx context.Context, std streams, f func(*ad
 			return f(a)
 		}
 
-		limited, cancel := context.WithTimeout(ctx, tcpLimit)
+		limited, cancel := context.WithTimeout(ctx, tcpTimeout)
 		defer cancel()
 		client, err := c.connect(limited, std)
 		if err != nil {
@@ -63,7 +63,7 @@ func (c *httpConnection) withGroups(ctx context.Context, std streams, f func(*ad
 }
 
 // withGroup fetches the group's current state and passes it to f.
-func (g *oneGroup) withGroup(ctx context.Context, std streams, f func(*admin.Admin, *admin.Group) error) error {
+func (g *oneGroup) withGroup(ctx context.Context, std stdio, f func(*admin.Admin, *admin.Group) error) error {
 	return g.withGroups(ctx, std, func(a *admin.Admin) error {
 		group, err := a.Group(ctx, g.Stream, g.Group)
 		if err != nil {
@@ -83,7 +83,7 @@ func (d *deleteGroup) Validate() error { return d.checkWith(d.HTTP) }
 
 // isMissing reports whether the group is known not to exist. It asks over HTTP, because the TCP protocol cannot look up
 // groups, and returns false if that fails.
-func (d *deleteGroup) isMissing(ctx context.Context, std streams) bool {
+func (d *deleteGroup) isMissing(ctx context.Context, std stdio) bool {
 	a, err := d.leader(ctx, std)
 	if err != nil {
 		return false
@@ -96,8 +96,8 @@ func (d *deleteGroup) isMissing(ctx context.Context, std streams) bool {
 }
 
 // Run deletes the group. Before it asks for confirmation, it checks over HTTP that the group exists, if it can.
-func (d *deleteGroup) Run(ctx context.Context, std streams) error {
-	return d.manage(ctx, std, func(c *eventstore.Client) error {
+func (d *deleteGroup) Run(ctx context.Context, std stdio) error {
+	return d.withWatchedClient(ctx, std, func(c *eventstore.Client) error {
 		if !d.Yes && d.isMissing(ctx, std) {
 			return fmt.Errorf("%s does not exist: see eventstore groups list", &d.oneGroup)
 		}

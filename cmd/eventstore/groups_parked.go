@@ -27,7 +27,7 @@ func (l *listParked) Validate() error {
 }
 
 // Run prints the parked messages or their reasons, and reports on standard error if the list is incomplete.
-func (l *listParked) Run(ctx context.Context, std streams) error {
+func (l *listParked) Run(ctx context.Context, std stdio) error {
 	return l.withGroup(ctx, std, func(a *admin.Admin, g *admin.Group) error {
 		show, what := l.printMessages, "are the newest"
 		if l.ByReason {
@@ -42,7 +42,7 @@ func (l *listParked) Run(ctx context.Context, std streams) error {
 	})
 }
 
-func (l *listParked) printMessages(ctx context.Context, std streams, a *admin.Admin) (int64, error) {
+func (l *listParked) printMessages(ctx context.Context, std stdio, a *admin.Admin) (int64, error) {
 	type line struct {
 		Stream       string    `json:"stream"`
 		Number       int64     `json:"number"`
@@ -76,7 +76,7 @@ func (l *listParked) printMessages(ctx context.Context, std streams, a *admin.Ad
 	return int64(len(rows)), printRows(l.output, std, rows...)
 }
 
-func (l *listParked) printReasons(ctx context.Context, std streams, a *admin.Admin) (messages int64, err error) {
+func (l *listParked) printReasons(ctx context.Context, std stdio, a *admin.Admin) (messages int64, err error) {
 	type row struct {
 		Count        int64     `json:"count"`
 		OldestNumber int64     `json:"oldestNumber"`
@@ -132,7 +132,7 @@ type replayParked struct {
 }
 
 // Run replays the parked messages.
-func (r *replayParked) Run(ctx context.Context, std streams) error {
+func (r *replayParked) Run(ctx context.Context, std stdio) error {
 	return r.withGroup(ctx, std, func(a *admin.Admin, g *admin.Group) error {
 		parked, isCounted := g.Parked()
 		mayHaveParked := parked > 0 || !isCounted
@@ -145,7 +145,7 @@ func (r *replayParked) Run(ctx context.Context, std streams) error {
 			return r.replayAll(ctx, std, a)
 		}
 
-		if err := checkReplaysPart(ctx, a); err != nil {
+		if err := checkPartialReplay(ctx, a); err != nil {
 			return err
 		}
 		n, err := r.countUpTo(ctx, a, *r.UpTo)
@@ -161,12 +161,12 @@ func (r *replayParked) Run(ctx context.Context, std streams) error {
 	})
 }
 
-// checkReplaysPart returns an error if the server is too old for --up-to. Checking early avoids asking the user to
+// checkPartialReplay returns an error if the server is too old for --up-to. Checking early avoids asking the user to
 // confirm a replay that cannot work.
-func checkReplaysPart(ctx context.Context, a *admin.Admin) error {
+func checkPartialReplay(ctx context.Context, a *admin.Admin) error {
 	info, err := a.Info(ctx)
 	var major int
-	if _, unknown := fmt.Sscanf(info.Version, "%d.", &major); unknown == nil && major < 20 {
+	if _, parseErr := fmt.Sscanf(info.Version, "%d.", &major); parseErr == nil && major < 20 {
 		return fmt.Errorf("server version %s can only replay all parked messages at once: omit --up-to", info.Version)
 	}
 	return err
@@ -174,9 +174,9 @@ func checkReplaysPart(ctx context.Context, a *admin.Admin) error {
 
 // replayAll replays all parked messages after asking for confirmation. It fails if more messages were parked while the
 // user was deciding.
-func (r *replayParked) replayAll(ctx context.Context, std streams, a *admin.Admin) error {
+func (r *replayParked) replayAll(ctx context.Context, std stdio, a *admin.Admin) error {
 	parked, err := a.ParkedCount(ctx, r.Stream, r.Group)
-	amount, counts := counted(parked, "parked message"), err == nil
+	amount, isCounted := counted(parked, "parked message"), err == nil
 	switch {
 	case errors.Is(err, eventstore.ErrAccessDenied): // operators may replay parked messages but not count them
 		amount = "all parked messages (only administrators can count them)"
@@ -191,7 +191,7 @@ func (r *replayParked) replayAll(ctx context.Context, std streams, a *admin.Admi
 		return err
 	}
 
-	if counts && !r.Yes {
+	if isCounted && !r.Yes {
 		if now, err := a.ParkedCount(ctx, r.Stream, r.Group); err != nil {
 			return err
 		} else if now > parked {
@@ -211,7 +211,7 @@ type discardParked struct {
 
 // Run discards parked messages. Messages that are parked during the confirmation prompt have higher numbers, so they
 // are kept.
-func (d *discardParked) Run(ctx context.Context, std streams) error {
+func (d *discardParked) Run(ctx context.Context, std stdio) error {
 	return d.withGroup(ctx, std, func(a *admin.Admin, _ *admin.Group) error {
 		n, err := d.countUpTo(ctx, a, d.UpTo)
 		if err != nil {

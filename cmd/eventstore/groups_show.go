@@ -65,7 +65,7 @@ type listGroups struct {
 }
 
 // Run prints the groups.
-func (l *listGroups) Run(ctx context.Context, std streams) error {
+func (l *listGroups) Run(ctx context.Context, std stdio) error {
 	type line struct {
 		Stream     string `json:"stream"`
 		Group      string `json:"group"`
@@ -139,7 +139,7 @@ type groupInfo struct {
 }
 
 // Run prints the settings, the progress and the consumers: as one line of JSON, or as three tables.
-func (i *groupInfo) Run(ctx context.Context, std streams) error {
+func (i *groupInfo) Run(ctx context.Context, std stdio) error {
 	return i.withGroup(ctx, std, func(_ *admin.Admin, g *admin.Group) error {
 		s, state := g.Settings.ForCreate(), stateOfGroup(g)
 		settings := shownSettings{
@@ -163,7 +163,7 @@ func (i *groupInfo) Run(ctx context.Context, std streams) error {
 	})
 }
 
-func (i *groupInfo) printTables(std streams, settings *shownSettings, s *groupState, consumers []shownConsumer) error {
+func (i *groupInfo) printTables(std stdio, settings *shownSettings, s *groupState, consumers []shownConsumer) error {
 	if err := printRecord(i.output, std, *settings); err != nil {
 		return err
 	}

@@ -11,7 +11,7 @@ func init() {
 	scriptCommands["join"] = func(s *script, _ string, args []string) {
 		var to connection
 		require.NoError(s, to.check())
-		c, err := to.connect(s.Context(), streams{})
+		c, err := to.connect(s.Context(), stdio{})
 		require.NoError(s, err)
 		sub, err := persistent.Join(s.Context(), c, persistent.Config{Stream: args[0], Group: args[1]})
 		require.NoError(s, err)

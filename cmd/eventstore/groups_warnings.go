@@ -11,20 +11,20 @@ import (
 )
 
 // withGroupWarnings returns a client option that prints warnings from package persistent to standard error.
-func withGroupWarnings(std streams) eventstore.Option {
+func withGroupWarnings(std stdio) eventstore.Option {
 	return eventstore.WithLogger(slog.New(groupWarnings{to: std.err}))
 }
 
 // groupWarnings is a log handler that prints warnings about groups as plain sentences. It discards all other log
 // records.
 type groupWarnings struct {
-	to      io.Writer
-	ofGroup bool
+	to       io.Writer
+	hasGroup bool
 }
 
 // Enabled implements slog.Handler.
 func (w groupWarnings) Enabled(_ context.Context, level slog.Level) bool {
-	return w.ofGroup && level >= slog.LevelWarn
+	return w.hasGroup && level >= slog.LevelWarn
 }
 
 // Handle implements slog.Handler.
@@ -40,7 +40,7 @@ func (w groupWarnings) Handle(_ context.Context, r slog.Record) error {
 
 // WithAttrs implements slog.Handler.
 func (w groupWarnings) WithAttrs(attrs []slog.Attr) slog.Handler {
-	w.ofGroup = w.ofGroup || slices.ContainsFunc(attrs, func(a slog.Attr) bool { return a.Key == "group" })
+	w.hasGroup = w.hasGroup || slices.ContainsFunc(attrs, func(a slog.Attr) bool { return a.Key == "group" })
 	return w
 }
 

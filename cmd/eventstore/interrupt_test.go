@@ -34,7 +34,7 @@ func TestInterruptEndsACommandWhoseOutputIsAFullPipe(t *testing.T) {
 			pipe := fullPipe(t) // for both, as with 2>&1
 
 			start := time.Now()
-			require.NotZero(t, run(ctx, args, streams{out: pipe, err: pipe}), name)
+			require.NotZero(t, run(ctx, args, stdio{out: pipe, err: pipe}), name)
 			require.Equal(t, time.Minute+program.OutputTimeout, time.Since(start), name)
 		})
 	}
@@ -52,6 +52,6 @@ func TestInterruptIsTheNormalEndOfTailAlsoWithAFullPipe(t *testing.T) {
 
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
-		require.NoError(t, command.Run(ctx, streams{in: strings.NewReader(""), out: newPipeWriter(ctx, fullPipe(t))}))
+		require.NoError(t, command.Run(ctx, stdio{in: strings.NewReader(""), out: newPipeWriter(ctx, fullPipe(t))}))
 	})
 }

@@ -26,18 +26,18 @@ type lineReader struct {
 	in     *bufio.Reader
 	arrays bool // return the elements of a top-level array instead of the whole array
 
-	number  int    // line number where the latest value starts, or where reading failed
-	breaks  int    // number of line breaks consumed so far
-	rest    []byte // unread part of the current line, or of the current chunk of a long line
-	inArray bool
-	value   []byte
+	number     int    // line number where the latest value starts, or where reading failed
+	lineBreaks int    // number of line breaks consumed so far
+	rest       []byte // unread part of the current line, or of the current chunk of a long line
+	inArray    bool
+	value      []byte
 }
 
 // next returns the next value, or io.EOF at the end of the input. Valid JSON that spans several lines is compacted. The
 // result is valid only until the next call.
 func (r *lineReader) next() ([]byte, error) {
 	err := r.skipSeparators()
-	r.number = r.breaks + 1
+	r.number = r.lineBreaks + 1
 	switch {
 	case errors.Is(err, io.EOF) && r.inArray:
 		return nil, errors.New("the array has no closing bracket: the file was truncated")
@@ -82,7 +82,7 @@ func (r *lineReader) fill() (err error) {
 
 func (r *lineReader) advance(n int) {
 	if n > 0 && r.rest[n-1] == '\n' {
-		r.breaks++
+		r.lineBreaks++
 	}
 	r.rest = r.rest[n:]
 }
@@ -120,7 +120,7 @@ func (r *lineReader) skipSeparators() error {
 // if what follows cannot continue the value. Otherwise, one truncated line would swallow the rest of the input.
 func (r *lineReader) scanValue() error {
 	r.value = r.value[:0]
-	var s nesting
+	var s valueScanner
 	for {
 		n := s.scan(r.rest, r.inArray)
 		if len(r.value)+n >= maxLine {
@@ -149,8 +149,8 @@ func (r *lineReader) scanValue() error {
 	}
 }
 
-// nesting tracks brackets and strings while a JSON value is scanned, to find where the value ends.
-type nesting struct {
+// valueScanner tracks brackets and strings while a JSON value is scanned, to find where the value ends.
+type valueScanner struct {
 	depth             int
 	inString, escaped bool
 	last              byte // most recent byte that is neither whitespace nor inside a string
@@ -158,7 +158,7 @@ type nesting struct {
 
 // scan consumes b and returns how many of its bytes belong to the current value. The result is len(b), unless the value
 // is an array element that ends within b.
-func (s *nesting) scan(b []byte, isElement bool) int {
+func (s *valueScanner) scan(b []byte, isElement bool) int {
 	for i, c := range b {
 		switch {
 		case s.escaped:

@@ -116,7 +116,7 @@ func runWith(t *testing.T, stdin string, args ...string) (int, string, string) {
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	var stdout, stderr locked.Text
-	code := run(ctx, args, streams{in: strings.NewReader(stdin), out: &stdout, err: &stderr})
+	code := run(ctx, args, stdio{in: strings.NewReader(stdin), out: &stdout, err: &stderr})
 	require.NoError(t, ctx.Err())
 	return code, stdout.String(), stderr.String()
 }
@@ -158,7 +158,7 @@ func TestServe(t *testing.T) {
 }
 
 // A second process finds the events that the first one has stored. It cannot start while the first one runs.
-func TestServeAFolder(t *testing.T) {
+func TestServeADirectory(t *testing.T) {
 	t.Parallel()
 	args := []string{"--tcp", "127.0.0.1:0", "--http", "127.0.0.1:0", "--db", t.TempDir()}
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
@@ -295,7 +295,7 @@ func TestTheHelpOfACommandIsTheSameWithoutTheOthers(t *testing.T) {
 func TestEachCommandHasAGroupInTheHelp(t *testing.T) {
 	t.Parallel()
 	var stdout bytes.Buffer
-	require.Zero(t, run(t.Context(), []string{"--help"}, streams{out: &stdout, err: io.Discard}))
+	require.Zero(t, run(t.Context(), []string{"--help"}, stdio{out: &stdout, err: io.Discard}))
 	for _, command := range kong.Must(new(commandLine)).Model.Children {
 		require.NotNil(t, command.Group, command.Name)
 		if !command.Hidden {

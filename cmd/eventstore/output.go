@@ -19,7 +19,7 @@ type output struct {
 	Output string `short:"o" enum:"auto,table,json" default:"auto" placeholder:"FORMAT" help:"Output format: table, or json for one JSON object per line (default: table on a terminal, otherwise json)."`
 }
 
-func (o output) isTable(std streams) bool {
+func (o output) isTable(std stdio) bool {
 	return o.Output == "table" || o.Output != "json" && std.outTerminal
 }
 
@@ -39,7 +39,7 @@ type table struct {
 }
 
 // table returns a table that prints to standard output in the selected format. The caller must flush it.
-func (o output) table(std streams) *table {
+func (o output) table(std stdio) *table {
 	if o.isTable(std) {
 		return &table{text: tabwriter.NewWriter(std.out, 0, 0, 2, ' ', 0)}
 	}
@@ -47,7 +47,7 @@ func (o output) table(std streams) *table {
 }
 
 // printRows prints a whole table.
-func printRows[Row any](o output, std streams, rows ...Row) error {
+func printRows[Row any](o output, std stdio, rows ...Row) error {
 	t := o.table(std)
 	for _, row := range rows {
 		if err := t.add(row); err != nil {
@@ -58,7 +58,7 @@ func printRows[Row any](o output, std streams, rows ...Row) error {
 }
 
 // printRecord prints a single row. In table format, each field goes on its own line.
-func printRecord(o output, std streams, row any) error {
+func printRecord(o output, std stdio, row any) error {
 	t := o.table(std)
 	if t.json != nil {
 		return t.add(row)

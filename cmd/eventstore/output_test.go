@@ -28,7 +28,7 @@ func TestEscapeSequencesAreShownAsText(t *testing.T) {
 		{"streams", "delete", name},
 	} {
 		var printed strings.Builder
-		run(t.Context(), append(args, to), streams{strings.NewReader("1\n"), &printed, &printed, true, true, true})
+		run(t.Context(), append(args, to), stdio{strings.NewReader("1\n"), &printed, &printed, true, true, true})
 		require.Regexp(t, `a\\(x1b|u001b)\]0;x.*ü`, printed.String(), args)
 		require.NotRegexp(t, "[\x1b\a\u009b\t]", printed.String(), args)
 	}
@@ -44,7 +44,7 @@ func TestAClosedPipeEndsQuietly(t *testing.T) {
 	defer func() { require.NoError(t, w.Close()) }()
 	for _, args := range []string{"append s", "read s", "tail s -f", "tail s -f --from 1h", "streams list", "streams list -o table"} {
 		var stderr strings.Builder
-		require.Equal(t, exitPipe, run(t.Context(), append(strings.Fields(args), to), streams{in: strings.NewReader("1"), out: w, err: &stderr}), args)
+		require.Equal(t, exitPipe, run(t.Context(), append(strings.Fields(args), to), stdio{in: strings.NewReader("1"), out: w, err: &stderr}), args)
 		require.Empty(t, stderr.String())
 	}
 }
@@ -53,7 +53,7 @@ func TestListingStreamsHasALimit(t *testing.T) {
 	t.Parallel()
 	to := connection{Connect: target(t)}
 	require.NoError(t, to.check())
-	require.NoError(t, to.withClient(t.Context(), streams{}, func(c *eventstore.Client) error {
+	require.NoError(t, to.withClient(t.Context(), stdio{}, func(c *eventstore.Client) error {
 		for _, name := range []string{"a", "b", "c"} {
 			_, err := c.AppendOne(t.Context(), name, eventstore.Any, eventstore.EventData{Type: "t"})
 			require.NoError(t, err)
@@ -80,11 +80,11 @@ func TestADeleteRemovesNoMoreThanItHasSaid(t *testing.T) {
 	t.Parallel()
 	to := "--connect=" + target(t)
 	write := func() {
-		run(t.Context(), []string{"append", "s", to}, streams{in: strings.NewReader("1"), out: io.Discard, err: io.Discard})
+		run(t.Context(), []string{"append", "s", to}, stdio{in: strings.NewReader("1"), out: io.Discard, err: io.Discard})
 	}
 	write()
 	var stderr strings.Builder
-	std := streams{in: writeOnRead{strings.NewReader("y"), write}, err: &stderr, inTerminal: true}
+	std := stdio{in: writeOnRead{strings.NewReader("y"), write}, err: &stderr, inTerminal: true}
 	require.Equal(t, exitFailed, run(t.Context(), []string{"streams", "delete", "s", to}, std))
 	require.Contains(t, stderr.String(), "wrong expected version")
 }
@@ -94,7 +94,7 @@ func TestAReplaySendsNoMoreThanItHasSaid(t *testing.T) {
 	s.run("echo 0 | eventstore append s\neventstore groups create s g\npark s g 1 first\nuntil parked.:1 groups list")
 	park := func() { s.run("echo 1 | eventstore append s\npark s g 1 second\nuntil parked.:2 groups list") }
 	var stderr strings.Builder
-	std := streams{in: writeOnRead{strings.NewReader("y"), sync.OnceFunc(park)}, err: &stderr, inTerminal: true}
+	std := stdio{in: writeOnRead{strings.NewReader("y"), sync.OnceFunc(park)}, err: &stderr, inTerminal: true}
 	require.Equal(t, exitFailed, run(t.Context(), []string{"groups", "replay", "s", "g"}, std))
 	require.Contains(t, stderr.String(), "now has 2 parked messages")
 }

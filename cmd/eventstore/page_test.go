@@ -25,7 +25,7 @@ func runUntil(t *testing.T, terminal bool, pattern string, args ...string) strin
 	r, w := io.Pipe()
 	code := make(chan int, 1) // gets the exit code
 	go func() {
-		code <- run(ctx, args, streams{out: w, err: w, outTerminal: terminal})
+		code <- run(ctx, args, stdio{out: w, err: w, outTerminal: terminal})
 		_ = w.Close()
 	}()
 	t.Cleanup(func() {
@@ -101,8 +101,8 @@ func TestServeHasThePage(t *testing.T) {
 	require.Regexp(t, "^https:", address)
 	requirePage(t, address, trustOnly(own))
 
-	require.Empty(t, (&serve{Log: "off"}).pageAddress(streams{}), "nobody would learn the address")
-	require.Empty(t, (&serve{Page: "off"}).pageAddress(streams{}))
+	require.Empty(t, (&serve{Log: "off"}).pageAddress(stdio{}), "nobody would learn the address")
+	require.Empty(t, (&serve{Page: "off"}).pageAddress(stdio{}))
 }
 
 func TestThePageNeedsTLSForOtherMachines(t *testing.T) {

@@ -43,7 +43,7 @@ func failWith(t *testing.T, line, value string) string {
 		args[i] = strings.ReplaceAll(args[i], "VALUE", value)
 	}
 	var out bytes.Buffer
-	require.NotZero(t, run(t.Context(), args, streams{in: strings.NewReader(""), out: &out, err: &out}), "%q", args)
+	require.NotZero(t, run(t.Context(), args, stdio{in: strings.NewReader(""), out: &out, err: &out}), "%q", args)
 	assert.NotRegexp(t, mistyped.Password, out.String(), "%q", args)
 	return out.String()
 }

@@ -17,13 +17,13 @@ type ping struct {
 func (p *ping) Validate() error { return p.check() }
 
 // Run pings the server, and prints its address and the round-trip time.
-func (p *ping) Run(ctx context.Context, std streams) error {
+func (p *ping) Run(ctx context.Context, std stdio) error {
 	return p.withClient(ctx, std, func(c *eventstore.Client) error {
-		began := time.Now()
+		start := time.Now()
 		if err := c.Ping(ctx); err != nil {
 			return err
 		}
-		took := time.Since(began)
+		took := time.Since(start)
 
 		return json.NewEncoder(std.out).Encode(struct {
 			Addr         string  `json:"addr"`

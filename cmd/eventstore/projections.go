@@ -25,7 +25,7 @@ type projectionCommands struct {
 }
 
 // withProjections calls f with an HTTP client for the leader, and returns a clearer error if projections are disabled.
-func (r *remote) withProjections(ctx context.Context, std streams, f func(*admin.Admin) error) error {
+func (r *remote) withProjections(ctx context.Context, std stdio, f func(*admin.Admin) error) error {
 	return r.withLeader(ctx, std, func(a *admin.Admin) error {
 		err := f(a)
 		if !errors.Is(err, admin.ErrNotFound) {
@@ -47,7 +47,7 @@ type listProjections struct {
 }
 
 // Run prints the projections.
-func (l *listProjections) Run(ctx context.Context, std streams) error {
+func (l *listProjections) Run(ctx context.Context, std stdio) error {
 	type row struct {
 		Name     string  `json:"name"`
 		Status   string  `json:"status"`
@@ -81,7 +81,7 @@ type projectionState struct {
 }
 
 // Run prints the state and the result. System projections have neither.
-func (p *projectionState) Run(ctx context.Context, std streams) error {
+func (p *projectionState) Run(ctx context.Context, std stdio) error {
 	return p.withProjections(ctx, std, func(a *admin.Admin) error {
 		state, err := a.ProjectionState(ctx, p.Name, p.Partition)
 		if err != nil {
@@ -105,7 +105,7 @@ type enableProjection struct {
 }
 
 // Run starts the projection.
-func (e *enableProjection) Run(ctx context.Context, std streams) error {
+func (e *enableProjection) Run(ctx context.Context, std stdio) error {
 	return e.withProjections(ctx, std, func(a *admin.Admin) error {
 		return std.doneUnless(a.EnableProjection(ctx, e.Name), "Enabled the projection %q", e.Name)
 	})
@@ -116,7 +116,7 @@ type disableProjection struct {
 }
 
 // Run stops the projection.
-func (d *disableProjection) Run(ctx context.Context, std streams) error {
+func (d *disableProjection) Run(ctx context.Context, std stdio) error {
 	return d.withProjections(ctx, std, func(a *admin.Admin) error {
 		return std.doneUnless(a.DisableProjection(ctx, d.Name), "Disabled the projection %q", d.Name)
 	})
@@ -127,7 +127,7 @@ type abortProjection struct {
 }
 
 // Run stops the projection without writing a checkpoint.
-func (p *abortProjection) Run(ctx context.Context, std streams) error {
+func (p *abortProjection) Run(ctx context.Context, std stdio) error {
 	return p.withProjections(ctx, std, func(a *admin.Admin) error {
 		return std.doneUnless(a.AbortProjection(ctx, p.Name), "Aborted the projection %q", p.Name)
 	})
@@ -139,7 +139,7 @@ type resetProjection struct {
 }
 
 // Run resets the projection.
-func (r *resetProjection) Run(ctx context.Context, std streams) error {
+func (r *resetProjection) Run(ctx context.Context, std stdio) error {
 	return r.withProjections(ctx, std, func(a *admin.Admin) error {
 		p, err := a.Projection(ctx, r.Name)
 		if err == nil {
@@ -163,7 +163,7 @@ type deleteProjection struct {
 }
 
 // Run deletes the projection.
-func (d *deleteProjection) Run(ctx context.Context, std streams) error {
+func (d *deleteProjection) Run(ctx context.Context, std stdio) error {
 	what := []string{""}
 	if d.EmittedStreams {
 		what = append(what, "the streams that it has emitted")
@@ -195,7 +195,7 @@ type restartProjections struct {
 }
 
 // Run restarts the projections.
-func (r *restartProjections) Run(ctx context.Context, std streams) error {
+func (r *restartProjections) Run(ctx context.Context, std stdio) error {
 	return r.withProjections(ctx, std, func(a *admin.Admin) error {
 		return std.doneUnless(a.RestartProjections(ctx), "The server is restarting its projections")
 	})

@@ -37,7 +37,7 @@ func (r *read) Validate() (err error) {
 }
 
 // Run prints the events.
-func (r *read) Run(ctx context.Context, std streams) error {
+func (r *read) Run(ctx context.Context, std stdio) error {
 	return r.withClient(ctx, std, func(c *eventstore.Client) error {
 		source := r.source(r.Stream)
 		from, found, err := r.from.find(ctx, c, source.stream, r.Backward)

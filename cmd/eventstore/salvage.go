@@ -16,7 +16,7 @@ type salvage struct {
 }
 
 // Run recovers the events from the database, and prints which events are lost.
-func (s *salvage) Run(ctx context.Context, std streams) error {
+func (s *salvage) Run(ctx context.Context, std stdio) error {
 	result, err := server.Salvage(ctx, s.DB, s.To)
 	if err != nil {
 		return err

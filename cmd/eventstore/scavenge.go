@@ -29,8 +29,8 @@ const scavengeLimits = "A scavenge keeps the last event of each stream that is n
 
 // Run starts a scavenge. Servers before 5.0 reply once it has finished, so Run prints the result. Later servers reply
 // immediately, so Run prints only the scavenge's ID.
-func (s *scavenge) Run(ctx context.Context, std streams) error {
-	return s.manage(ctx, std, func(c *eventstore.Client) error {
+func (s *scavenge) Run(ctx context.Context, std stdio) error {
+	return s.withWatchedClient(ctx, std, func(c *eventstore.Client) error {
 		amount, err := s.amount(ctx, std, c)
 		if err != nil {
 			return err
@@ -65,7 +65,7 @@ func (s *scavenge) Run(ctx context.Context, std streams) error {
 }
 
 // amount returns the part of the confirmation prompt that says how many events the scavenge can remove.
-func (s *scavenge) amount(ctx context.Context, std streams, c *eventstore.Client) (string, error) {
+func (s *scavenge) amount(ctx context.Context, std stdio, c *eventstore.Client) (string, error) {
 	if s.Yes {
 		return "", nil
 	}

@@ -12,7 +12,7 @@ func TestScavengeCountsTheEventsOfTheActiveChunk(t *testing.T) {
 	t.Parallel()
 	to := connection{Connect: target(t)}
 	require.NoError(t, to.check())
-	require.NoError(t, to.withClient(t.Context(), streams{}, func(c *eventstore.Client) error {
+	require.NoError(t, to.withClient(t.Context(), stdio{}, func(c *eventstore.Client) error {
 		write := func(stream string, count int) (first int64) {
 			for i := range count {
 				written, err := c.AppendOne(t.Context(), stream, eventstore.Any, eventstore.EventData{Type: "t"})

@@ -38,7 +38,7 @@ func init() {
 		defer cancel()
 		var to connection
 		require.NoError(s, to.check())
-		c, err := to.connect(ctx, streams{})
+		c, err := to.connect(ctx, stdio{})
 		require.NoError(s, err)
 		s.Cleanup(func() { require.NoError(s, c.Close()) })
 		sub, err := persistent.Join(ctx, c, persistent.Config{Stream: args[0], Group: args[1]})

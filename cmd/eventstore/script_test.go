@@ -189,7 +189,7 @@ func (s *script) eventstore(in string, args []string) {
 	ctx, cancel := context.WithTimeout(s.Context(), time.Minute)
 	defer cancel()
 	var stdout, stderr bytes.Buffer
-	s.code = run(ctx, args, streams{strings.NewReader(in), &stdout, &stderr, s.terminal, s.terminal, s.terminal})
+	s.code = run(ctx, args, stdio{strings.NewReader(in), &stdout, &stderr, s.terminal, s.terminal, s.terminal})
 	s.stdout, s.stderr = stdout.String(), stderr.String()
 	require.NoError(s, ctx.Err(), s.where)
 }

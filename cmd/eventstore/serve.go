@@ -62,7 +62,7 @@ func (s *serve) Validate() (err error) {
 		return fmt.Errorf("--dialect: %w", err)
 	}
 
-	certified := s.TLSCert != "" || s.Generate
+	hasCert := s.TLSCert != "" || s.Generate
 	switch {
 	case s.Cluster < 0 || s.Cluster > maxNodes:
 		return fmt.Errorf("--cluster must be between 1 and %d, got %d", maxNodes, s.Cluster)
@@ -72,15 +72,15 @@ func (s *serve) Validate() (err error) {
 		return errors.New("--cluster cannot be used with --advertise-http-port or --advertise-tcp-port: map each of its ports to the same port number")
 	case (s.TLSCert == "") != (s.TLSKey == ""):
 		return errors.New("--tls-cert and --tls-key must be used together")
-	case s.Secure != "" && !certified:
+	case s.Secure != "" && !hasCert:
 		return errors.New("--secure requires --tls-cert and --tls-key")
-	case s.dialect.TLS && !certified && s.Insecure:
+	case s.dialect.TLS && !hasCert && s.Insecure:
 		s.dialect.TLS = false
-	case s.dialect.TLS && !certified:
+	case s.dialect.TLS && !hasCert:
 		return fmt.Errorf("--dialect %s uses TLS on every port: set --tls-cert and --tls-key, or --insecure to run without TLS", s.Dialect)
 	case s.dialect.TLS && s.Secure != "":
 		return fmt.Errorf("--secure cannot be used with --dialect %s, because --tcp already uses TLS", s.Dialect)
-	case certified && !s.dialect.TLS && s.Secure == "":
+	case hasCert && !s.dialect.TLS && s.Secure == "":
 		s.Secure = defaultSecure
 	}
 
@@ -93,7 +93,7 @@ func (s *serve) Validate() (err error) {
 }
 
 // Run runs the server until ctx is done or a client shuts it down over HTTP.
-func (s *serve) Run(ctx context.Context, std streams) error {
+func (s *serve) Run(ctx context.Context, std stdio) error {
 	log := logger(s.Log, std.err, slog.LevelInfo)
 	secure, err := loadCertificate(s.TLSCert, s.TLSKey, log)
 	if s.Generate {
@@ -146,15 +146,15 @@ func (s *serve) Run(ctx context.Context, std streams) error {
 	return errors.Join(err, stopPage(), srv.Close())
 }
 
-// running is what the serve command needs from a started server or cluster, to wait for it and stop it.
-type running interface {
+// runningServer is what the serve command needs from a started server or cluster, to wait for it and stop it.
+type runningServer interface {
 	Done() <-chan struct{}
 	Close() error
 }
 
 // start starts a server or a cluster, and returns the URLs of its nodes. For a cluster, it waits for a leader to be
 // elected, and appends a connection string for the whole cluster.
-func (s *serve) start(ctx context.Context, cfg server.Config) (running, []string, error) {
+func (s *serve) start(ctx context.Context, cfg server.Config) (runningServer, []string, error) {
 	if s.Cluster == 0 {
 		srv, err := server.Start(cfg) //nolint:contextcheck // Start does not wait
 		if err != nil {
@@ -183,8 +183,8 @@ func (s *serve) start(ctx context.Context, cfg server.Config) (running, []string
 }
 
 // logger returns a logger that writes to w, or nil for the format "off".
-func logger(format string, w io.Writer, least slog.Level) *slog.Logger {
-	options := &slog.HandlerOptions{Level: least}
+func logger(format string, w io.Writer, minLevel slog.Level) *slog.Logger {
+	options := &slog.HandlerOptions{Level: minLevel}
 	switch format {
 	case "text":
 		return slog.New(slog.NewTextHandler(w, options))

@@ -56,10 +56,10 @@ func (s *serve) officialTarget(nodes []string, secure *tls.Config) (target, advi
 		return "", "they follow gossip to --advertise-host, so they must reach these ports at " + gossiped
 	}
 
-	if file := s.authorityFile(secure, host, gossiped); file != "" {
+	if file := s.caFile(secure, host, gossiped); file != "" {
 		return "kurrentdb://" + strings.Join(nodes, ",") + "?tlsCAFile=" + file, ""
 	}
-	if file := s.authorityFile(secure, "localhost"); file != "" && len(nodes) == 1 && host == "127.0.0.1" {
+	if file := s.caFile(secure, "localhost"); file != "" && len(nodes) == 1 && host == "127.0.0.1" {
 		return "kurrentdb://localhost:" + port + "?tlsCAFile=" + file, ""
 	}
 	if s.dialect.TLS {
@@ -72,9 +72,9 @@ func (s *serve) officialTarget(nodes []string, secure *tls.Config) (target, advi
 // official clients differ in how they unescape.
 var plainPath = regexp.MustCompile(`^[\w./:~-]+$`)
 
-// authorityFile returns the path of --tls-cert if every official client can use that file as its tlsCAFile for these
+// caFile returns the path of --tls-cert if every official client can use that file as its tlsCAFile for these
 // hosts. Otherwise, it returns "".
-func (s *serve) authorityFile(secure *tls.Config, hosts ...string) string {
+func (s *serve) caFile(secure *tls.Config, hosts ...string) string {
 	// The file must be plain PEM, because official clients cannot read other encodings, such as UTF-16.
 	if secure == nil || s.Generate || !pemfile.IsPlain(s.TLSCert) {
 		return ""

@@ -134,17 +134,17 @@ func TestServeLogs(t *testing.T) {
 func TestServeOtherMachines(t *testing.T) {
 	t.Parallel()
 	cert, key := certificate(t)
-	folder := t.TempDir()
+	dir := t.TempDir()
 	args := []string{
-		"--dialect", "20.10", "--tls-cert", cert, "--tls-key", key, "--tcp", "0.0.0.0:0", "--http", "127.0.0.1:0", "--db", folder,
+		"--dialect", "20.10", "--tls-cert", cert, "--tls-key", key, "--tcp", "0.0.0.0:0", "--http", "127.0.0.1:0", "--db", dir,
 	}
 	for _, user := range []string{"admin", "ops"} {
 		code, stdout, stderr := runProgram(t, append([]string{"serve"}, args...)...)
 		require.Equal(t, exitFailed, code)
 		require.Empty(t, stdout)
-		require.Contains(t, stderr, "the user "+user+" in "+folder+" still has the default password")
+		require.Contains(t, stderr, "the user "+user+" in "+dir+" still has the default password")
 
-		srv, err := server.Start(server.Config{DB: folder})
+		srv, err := server.Start(server.Config{DB: dir})
 		require.NoError(t, err)
 		manager, err := admin.New(strings.Replace(srv.HTTPURL(), "://", "://"+map[string]string{
 			"admin": "admin:changeit", "ops": "admin:secret",
@@ -154,15 +154,15 @@ func TestServeOtherMachines(t *testing.T) {
 		require.NoError(t, srv.Close())
 	}
 	// The test does not start this server, because other machines could connect to it.
-	s := serve{TCP: "0.0.0.0:0", HTTP: "127.0.0.1:0", TLSCert: cert, TLSKey: key, DB: folder, Dialect: "20.10"}
+	s := serve{TCP: "0.0.0.0:0", HTTP: "127.0.0.1:0", TLSCert: cert, TLSKey: key, DB: dir, Dialect: "20.10"}
 	require.NoError(t, s.Validate())
-	require.NoError(t, s.checkPasswords(t.Context(), streams{}))
+	require.NoError(t, s.checkPasswords(t.Context(), stdio{}))
 }
 
 func TestServeOtherMachinesInsecurely(t *testing.T) {
 	s := serve{TCP: "0.0.0.0:0", HTTP: ":0", Dialect: "4.1", Insecure: true}
 	require.NoError(t, s.Validate())
-	require.NoError(t, s.checkPasswords(t.Context(), streams{}))
+	require.NoError(t, s.checkPasswords(t.Context(), stdio{}))
 	s.Insecure = false
 	require.Error(t, s.Validate())
 }
@@ -195,7 +195,7 @@ func TestServeCluster(t *testing.T) {
 	}
 }
 
-func TestServeWithoutRights(t *testing.T) {
+func TestServeWithoutPermissions(t *testing.T) {
 	t.Parallel()
 	p := start(t, "--no-auth", "--tcp", "127.0.0.1:0", "--http", "127.0.0.1:0")
 	require.Contains(t, get(t, p.http+"/users/"), `"ops"`)

@@ -30,11 +30,11 @@ func TestStatusPrefersASeedThatKnowsALeader(t *testing.T) {
 			}}
 			require.NoError(t, r.resolve("--connect", nodes.URL(), ""))
 			began := time.Now()
-			node, err := r.answeringNode(t.Context())
+			node, err := r.respondingNode(t.Context())
 			require.NoError(t, err)
 			require.Equal(t, wantsCutOff, node.target.Addr == cutOff)
 			require.Less(t, time.Since(began), time.Second)
-			_, err = r.leader(t.Context(), streams{}) // as the web UI and the lists do
+			_, err = r.leader(t.Context(), stdio{}) // as the web UI and the lists do
 			require.Equal(t, wantsCutOff, err != nil, err)
 		})
 	}

@@ -16,13 +16,13 @@ import (
 )
 
 // standardStreams returns the process's standard input, output and error.
-func standardStreams() streams {
+func standardStreams() stdio {
 	is := func(f *os.File) bool { return term.IsTerminal(int(f.Fd())) }
-	return streams{os.Stdin, os.Stdout, os.Stderr, is(os.Stdin), is(os.Stdout), is(os.Stderr)}
+	return stdio{os.Stdin, os.Stdout, os.Stderr, is(os.Stdin), is(os.Stdout), is(os.Stderr)}
 }
 
 // width returns the terminal's width in columns, or 0 if standard output is not a terminal.
-func (std streams) width() (columns int) {
+func (std stdio) width() (columns int) {
 	w, _ := std.out.(pipeWriter)
 	if w.file != nil && std.outTerminal {
 		columns, _, _ = term.GetSize(int(w.file.Fd()))
@@ -65,7 +65,7 @@ type confirmation struct {
 
 // confirm describes what the command is about to do, such as "delete 3 events", and asks whether to continue. It
 // returns nil if the user agrees or has passed --yes.
-func (c confirmation) confirm(ctx context.Context, std streams, format string, args ...any) error {
+func (c confirmation) confirm(ctx context.Context, std stdio, format string, args ...any) error {
 	what := printable(fmt.Sprintf(format, args...))
 	switch {
 	case c.Yes:
@@ -85,14 +85,14 @@ func (c confirmation) confirm(ctx context.Context, std streams, format string, a
 
 // done prints a success message, such as "Created the user ada". It prints nothing unless standard output is a
 // terminal, so scripts get no extra output.
-func (std streams) done(format string, args ...any) {
+func (std stdio) done(format string, args ...any) {
 	if std.outTerminal {
 		_, _ = fmt.Fprintf(std.err, "%s.\n", printable(fmt.Sprintf(format, args...)))
 	}
 }
 
 // doneUnless prints a success message if err is nil, and returns err.
-func (std streams) doneUnless(err error, format string, args ...any) error {
+func (std stdio) doneUnless(err error, format string, args ...any) error {
 	if err == nil {
 		std.done(format, args...)
 	}
@@ -101,7 +101,7 @@ func (std streams) doneUnless(err error, format string, args ...any) error {
 
 // askPassword prompts for a password without echoing it. If standard input is not a terminal, it reads the next line
 // instead.
-func askPassword(ctx context.Context, std streams, prompt string) (string, error) {
+func askPassword(ctx context.Context, std stdio, prompt string) (string, error) {
 	read := func() (string, error) { return readAnswer(std.in) }
 	if f, isFile := std.in.(*os.File); isFile && std.inTerminal {
 		fd := int(f.Fd())

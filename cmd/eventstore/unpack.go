@@ -30,13 +30,13 @@ const (
 // unpacker turns an input file into UTF-8 text, by unpacking gzip and tar and converting UTF-16. It detects formats by
 // content, because browsers may decompress a download without changing its name.
 type unpacker struct {
-	stopped func() error // returns the context's error
+	ctxErr func() error // returns the context's error
 
 	member  string // name of the file being read from a tar archive
 	ignored int64  // bytes skipped after the end of the gzip or tar data, not counting padding
 }
 
-func newUnpacker(ctx context.Context) *unpacker { return &unpacker{stopped: ctx.Err} }
+func newUnpacker(ctx context.Context) *unpacker { return &unpacker{ctxErr: ctx.Err} }
 
 // readerFunc adapts a function to io.Reader.
 type readerFunc func([]byte) (int, error)
@@ -49,7 +49,7 @@ func (u *unpacker) buffered(r io.Reader) *bufio.Reader {
 	var err error
 	return bufio.NewReaderSize(readerFunc(func(b []byte) (n int, _ error) {
 		if err == nil {
-			err = u.stopped()
+			err = u.ctxErr()
 		}
 		if err == nil {
 			n, err = r.Read(b)
@@ -59,24 +59,24 @@ func (u *unpacker) buffered(r io.Reader) *bufio.Reader {
 }
 
 // text returns the plain text in r. It unpacks gzip and tar, and converts UTF-16 that starts with a byte-order mark. It
-// blocks only until the first line has arrived.
+// waits for at most the first line of input.
 func (u *unpacker) text(r io.Reader) (*bufio.Reader, error) {
 	for range maxPacking + 1 {
 		in := u.buffered(r)
 		var err error
-		switch begin := beginning(in); {
-		case strings.HasPrefix(begin, gzipMagic):
+		switch prefix := peekStart(in); {
+		case strings.HasPrefix(prefix, gzipMagic):
 			r, err = u.gunzip(in)
-		case len(begin) > tarMagicAt && begin[tarMagicAt:] == tarMagic && strings.Contains(begin, "\x00"):
+		case len(prefix) > tarMagicAt && prefix[tarMagicAt:] == tarMagic && strings.Contains(prefix, "\x00"):
 			r, err = u.untar(in)
-		case strings.HasPrefix(begin, "\xFF\xFE\x00\x00"), strings.HasPrefix(begin, "\x00\x00\xFE\xFF"):
+		case strings.HasPrefix(prefix, "\xFF\xFE\x00\x00"), strings.HasPrefix(prefix, "\x00\x00\xFE\xFF"):
 			err = errors.New("the text is UTF-32: save the file as UTF-8")
-		case strings.HasPrefix(begin, "\xFF\xFE"):
+		case strings.HasPrefix(prefix, "\xFF\xFE"):
 			return u.buffered(fromUTF16(in, binary.LittleEndian)), nil
-		case strings.HasPrefix(begin, "\xFE\xFF"):
+		case strings.HasPrefix(prefix, "\xFE\xFF"):
 			return u.buffered(fromUTF16(in, binary.BigEndian)), nil
 		default:
-			return in, checkPacking(begin)
+			return in, checkPacking(prefix)
 		}
 		if err != nil {
 			return nil, err
@@ -85,9 +85,9 @@ func (u *unpacker) text(r io.Reader) (*bufio.Reader, error) {
 	return nil, fmt.Errorf("the file has more than %d layers of gzip and tar: unpack it first", maxPacking)
 }
 
-// beginning peeks at the start of the input, so that its format can be detected. It stops at the first line break, to
+// peekStart peeks at the start of the input, so that its format can be detected. It stops at the first line break, to
 // avoid blocking on interactive input. A read error is left for the next read to report.
-func beginning(in *bufio.Reader) string {
+func peekStart(in *bufio.Reader) string {
 	for n := 1; ; n++ {
 		b, err := in.Peek(n)
 		if err != nil || b[n-1] == '\n' || n == tarMagicAt+len(tarMagic) {
@@ -96,11 +96,11 @@ func beginning(in *bufio.Reader) string {
 	}
 }
 
-func checkPacking(begin string) error {
+func checkPacking(prefix string) error {
 	for magic, kind := range map[string]string{
 		"PK\x03\x04": "zip", "\x28\xb5\x2f\xfd": "zstd", "\xfd7zX": "xz", "BZh": "bzip2", "7z\xbc\xaf": "7z", "\x04\x22\x4d\x18": "lz4",
 	} {
-		if strings.HasPrefix(begin, magic) {
+		if strings.HasPrefix(prefix, magic) {
 			return fmt.Errorf("the file is compressed with %s, but only gzip and tar are supported: unpack it first", kind)
 		}
 	}

@@ -29,7 +29,7 @@ func followUntil(t *testing.T, from, to string, f func()) (code int, stderr stri
 	r, w := io.Pipe()
 	ended := make(chan int, 1)
 	go func() {
-		ended <- run(ctx, []string{"copy", "--all", "--follow", "--connect", from, "--to", to}, streams{out: io.Discard, err: w})
+		ended <- run(ctx, []string{"copy", "--all", "--follow", "--connect", from, "--to", to}, stdio{out: io.Discard, err: w})
 		_ = w.Close()
 	}()
 	lines := bufio.NewReader(r)
@@ -98,7 +98,7 @@ func TestFollowFailsIfOthersChangeTheTarget(t *testing.T) {
 	require.Contains(t, stderr, "run the copy again")
 }
 
-func TestACopyTellsAboutWritersThatAreRunning(t *testing.T) {
+func TestACopyReportsWritersThatAreRunning(t *testing.T) {
 	t.Parallel()
 	from, to := target(t), eventstoretest.Run(t, eventstoretest.ForceEmbedded())
 	succeed(t, "1\n", "append", "account-1", "--connect="+from)

@@ -12,7 +12,7 @@ type version struct {
 }
 
 // Run prints the version and build information.
-func (v *version) Run(std streams) error {
+func (v *version) Run(std stdio) error {
 	row := struct {
 		Version string `json:"version"`
 		Commit  string `json:"commit,omitempty"`

@@ -7,9 +7,9 @@ import (
 	"github.com/goeventstore/eventstore/admin"
 )
 
-// knownAdmin returns an HTTP client for the target of a copy, which the copy uses to check whether projections are
+// adminIfKnown returns an HTTP client for the target of a copy, which the copy uses to check whether projections are
 // running there. It returns nil if the HTTP address would have to be guessed.
-func (r *remote) knownAdmin(ctx context.Context, std streams, c *eventstore.Client) *admin.Admin {
+func (r *remote) adminIfKnown(ctx context.Context, std stdio, c *eventstore.Client) *admin.Admin {
 	if r.httpURL == "" && !c.Transport().GRPC() {
 		return nil
 	}
