@@ -116,7 +116,8 @@ func (a *appendEvents) Run(ctx context.Context, std stdio) error {
 				return reject(fmt.Errorf("line %d was not stored because event %d has the same ID: to store it anyway, pass a different --expected", n, written.Last))
 			}
 
-			last, events = written.Last, events+1
+			last = written.Last
+			events++
 			if a.expected != eventstore.Any {
 				a.expected = written.Last
 			}

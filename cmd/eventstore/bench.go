@@ -72,7 +72,10 @@ type measurement struct {
 // run runs one benchmark on a new stream, prints the result, and deletes the stream.
 func (b *bench) run(ctx context.Context, std stdio, name string, measure func(context.Context) (measurement, error)) error {
 	return b.withWatchedClient(ctx, std, func(c *eventstore.Client) error {
-		b.client, b.stream, b.data = c, "bench-"+uuid.NewString(), bytes.Repeat([]byte("x"), b.Size)
+		b.client = c
+		b.stream = "bench-" + uuid.NewString()
+		b.data = bytes.Repeat([]byte("x"), b.Size)
+
 		m, err := measure(ctx)
 		if err == nil {
 			err = printRows(b.output, std, m.row(name, int64(b.Count)*int64(b.Batch)))
@@ -81,7 +84,8 @@ func (b *bench) run(ctx context.Context, std stdio, name string, measure func(co
 		// Delete the stream even if the user has interrupted the benchmark.
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), connectTimeout)
 		defer cancel()
-		if _, deleteErr := c.Delete(ctx, b.stream, eventstore.Any); err == nil {
+		_, deleteErr := c.Delete(ctx, b.stream, eventstore.Any)
+		if err == nil {
 			return deleteErr
 		}
 		return err
@@ -104,8 +108,14 @@ func (m measurement) row(name string, events int64) benchRow {
 	percentile := func(p int) float64 { return float64(m.calls[(len(m.calls)*p+99)/100-1].Microseconds()) / 1000 }
 	seconds := max(m.total, time.Millisecond).Seconds() // avoid dividing by zero if the clock is coarse
 	return benchRow{
-		name, events, math.Round(seconds*1000) / 1000, math.Round(float64(events) / seconds),
-		percentile(50), percentile(90), percentile(99), percentile(100),
+		Test:      name,
+		Events:    events,
+		Seconds:   math.Round(seconds*1000) / 1000,
+		PerSecond: math.Round(float64(events) / seconds),
+		P50:       percentile(50),
+		P90:       percentile(90),
+		P99:       percentile(99),
+		Max:       percentile(100),
 	}
 }
 

@@ -41,7 +41,8 @@ func generateCertificate() (*tls.Config, error) {
 // names it lists. server must come from loadCertificate or generateCertificate.
 func trustOnly(server *tls.Config) *tls.Config {
 	return &tls.Config{
-		MinVersion: tls.VersionTLS12, InsecureSkipVerify: true, //nolint:gosec // VerifyConnection checks the certificate
+		MinVersion:         tls.VersionTLS12,
+		InsecureSkipVerify: true, //nolint:gosec // VerifyConnection checks the certificate
 		VerifyConnection: func(state tls.ConnectionState) error {
 			own, err := server.GetCertificate(nil)
 			if err == nil && !bytes.Equal(state.PeerCertificates[0].Raw, own.Certificate[0]) {

@@ -39,7 +39,9 @@ func (c *clusterNodes) Run(ctx context.Context, std stdio) error {
 		}
 
 		gossip, err := a.Gossip(ctx)
-		if status := (*admin.StatusError)(nil); errors.Is(err, eventstore.ErrTimeout) || errors.As(err, &status) && status.Status == http.StatusRequestTimeout {
+		var status *admin.StatusError
+		serverTimedOut := errors.As(err, &status) && status.Status == http.StatusRequestTimeout
+		if errors.Is(err, eventstore.ErrTimeout) || serverTimedOut {
 			_, _ = fmt.Fprintln(std.err, "The server does not respond to gossip requests, which is normal for a standalone server before 21.2.")
 			_, addr, _ := strings.Cut(a.URL(), "://")
 			return printRows(c.output, std, nodeRow{HTTP: addr, State: info.State, Alive: true, Version: info.Version})

@@ -95,13 +95,15 @@ func streamNames(ctx context.Context, to *remote, r program.Request) (names []st
 			}
 
 			var m eventstore.StreamMetadata
-			deleted := isTombstone(e) || isMetadata && json.Unmarshal(e.Data, &m) == nil && m.SoftDeleted()
+			softDeleted := isMetadata && json.Unmarshal(e.Data, &m) == nil && m.SoftDeleted()
+			deleted := isTombstone(e) || softDeleted
 			if isMetadata && !deleted {
 				continue
 			}
 
 			name = strings.Clone(name)
-			if seen[name] = true; !deleted {
+			seen[name] = true
+			if !deleted {
 				names = append(names, name)
 			}
 		}

@@ -83,10 +83,11 @@ var errNoContext = errors.New("no such context: see eventstore context list")
 // file may contain a password.
 func findContext(name string) (saved savedContext, err error) {
 	path, err := contextPath(name)
-	var info fs.FileInfo
-	if err == nil {
-		info, err = os.Stat(path)
+	if err != nil {
+		return saved, err
 	}
+
+	info, err := os.Stat(path)
 	switch {
 	case errors.Is(err, fs.ErrNotExist) && !program.IsPlainWord(name):
 		return saved, errors.New("no such context: see eventstore context list, or pass a connection string such as kurrentdb://host:2113 or tcp://host:1113")

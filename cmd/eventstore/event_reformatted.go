@@ -15,7 +15,8 @@ func isReformatted(original, value []byte) bool {
 	var trees [2]any
 	for i, text := range [][]byte{original, value} {
 		d := json.NewDecoder(bytes.NewReader(text))
-		if d.UseNumber(); !json.Valid(text) || d.Decode(&trees[i]) != nil {
+		d.UseNumber()
+		if !json.Valid(text) || d.Decode(&trees[i]) != nil {
 			return false
 		}
 	}

@@ -92,7 +92,8 @@ func (s source) matches(e *eventstore.ResolvedEvent) bool {
 	if e.All {
 		subject = e.Original()
 	}
-	if s.noSystem && (strings.HasPrefix(subject.Type, "$") || strings.HasPrefix(subject.Stream, "$")) {
+	isSystem := strings.HasPrefix(subject.Type, "$") || strings.HasPrefix(subject.Stream, "$")
+	if s.noSystem && isSystem {
 		return false
 	}
 
@@ -123,7 +124,8 @@ func (s source) events(
 			if err == nil && !s.matches(&e) {
 				continue
 			}
-			if left--; !yield(e, err) || left == 0 {
+			left--
+			if !yield(e, err) || left == 0 {
 				return
 			}
 		}

@@ -83,8 +83,13 @@ func (c *gatewayCommand) Run(ctx context.Context, std stdio) error {
 	}
 
 	cfg := gateway.Config{
-		Target: c.Connect, MaxConnections: c.MaxConnections, MaxSubscriptions: c.MaxSubscriptions, TLS: secure, Logger: log,
-		AdvertiseHost: c.Advertise, AdvertisePort: int(c.AdvertiseTCP),
+		Target:           c.Connect,
+		MaxConnections:   c.MaxConnections,
+		MaxSubscriptions: c.MaxSubscriptions,
+		TLS:              secure,
+		Logger:           log,
+		AdvertiseHost:    c.Advertise,
+		AdvertisePort:    int(c.AdvertiseTCP),
 	}
 	if c.Gossip != "" {
 		if cfg.Gossip, err = new(net.ListenConfig).Listen(context.WithoutCancel(ctx), "tcp", c.Gossip); err != nil {

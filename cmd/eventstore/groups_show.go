@@ -34,8 +34,15 @@ func stateOfGroup(g *admin.Group) groupState {
 	}
 
 	s := groupState{
-		Status: g.Status, Consumers: g.Connections, Lag: g.Lag(), InFlight: g.InFlight, Parked: ifKnown(g.Parked()),
-		LagIsLowerBound: g.LagIsLowerBound(), LagAtMost: ifKnown(g.LagAtMost()), OldestWaiting: g.OldestWaiting, Filter: g.Filter,
+		Status:          g.Status,
+		Consumers:       g.Connections,
+		Lag:             g.Lag(),
+		InFlight:        g.InFlight,
+		Parked:          ifKnown(g.Parked()),
+		LagIsLowerBound: g.LagIsLowerBound(),
+		LagAtMost:       ifKnown(g.LagAtMost()),
+		OldestWaiting:   g.OldestWaiting,
+		Filter:          g.Filter,
 	}
 	if !g.Checkpoint.IsStart() {
 		s.Checkpoint = strings.TrimPrefix(g.Checkpoint.String(), "after ")
@@ -143,8 +150,20 @@ func (i *groupInfo) Run(ctx context.Context, std stdio) error {
 	return i.withGroup(ctx, std, func(_ *admin.Admin, g *admin.Group) error {
 		s, state := g.Settings.ForCreate(), stateOfGroup(g)
 		settings := shownSettings{
-			g.Stream, g.Name, strings.TrimPrefix(s.From.String(), "at "), s.Strategy, max(s.MessageTimeout, 0).String(), s.MaxRetries, s.MaxSubscribers, s.RawLinks,
-			s.Buffer, s.LiveBuffer, s.ReadBatch, max(s.CheckpointAfter, 0).String(), s.CheckpointMin, s.CheckpointMax,
+			Stream:          g.Stream,
+			Group:           g.Name,
+			From:            strings.TrimPrefix(s.From.String(), "at "),
+			Strategy:        s.Strategy,
+			MessageTimeout:  max(s.MessageTimeout, 0).String(),
+			MaxRetries:      s.MaxRetries,
+			MaxSubscribers:  s.MaxSubscribers,
+			RawLinks:        s.RawLinks,
+			Buffer:          s.Buffer,
+			LiveBuffer:      s.LiveBuffer,
+			ReadBatch:       s.ReadBatch,
+			CheckpointAfter: max(s.CheckpointAfter, 0).String(),
+			CheckpointMin:   s.CheckpointMin,
+			CheckpointMax:   s.CheckpointMax,
 		}
 		consumers := make([]shownConsumer, len(g.Consumers))
 		for n, c := range g.Consumers {

@@ -93,7 +93,8 @@ func (r *lineReader) skip(blank func(rune) bool) error {
 		if err := r.fill(); err != nil {
 			return err
 		}
-		if r.advance(len(r.rest) - len(bytes.TrimLeftFunc(r.rest, blank))); len(r.rest) > 0 {
+		r.advance(len(r.rest) - len(bytes.TrimLeftFunc(r.rest, blank)))
+		if len(r.rest) > 0 {
 			return nil
 		}
 	}
@@ -129,7 +130,9 @@ func (r *lineReader) scanValue() error {
 		r.value = append(r.value, r.rest[:n]...)
 
 		lineEnds := n > 0 && r.rest[n-1] == '\n'
-		if r.advance(n); len(r.rest) > 0 || lineEnds && (s.depth <= 0 || s.inString) {
+		r.advance(n)
+		endsWithLine := lineEnds && (s.depth <= 0 || s.inString)
+		if len(r.rest) > 0 || endsWithLine {
 			return nil
 		}
 
@@ -164,11 +167,13 @@ func (s *valueScanner) scan(b []byte, isElement bool) int {
 		case s.escaped:
 			s.escaped = false
 		case s.inString:
-			s.escaped, s.inString = c == '\\', c != '"'
+			s.escaped = c == '\\'
+			s.inString = c != '"'
 		case isElement && s.depth <= 0 && (c == ',' || c == ']'):
 			return i
 		case c > ' ':
-			switch s.last = c; c {
+			s.last = c
+			switch c {
 			case '"':
 				s.inString = true
 			case '{', '[':

@@ -76,7 +76,8 @@ func printRecord(o output, std stdio, row any) error {
 func columns(row any) (names, cells []string) {
 	v := reflect.ValueOf(row)
 	for i := range v.NumField() {
-		names, cells = append(names, heading(v.Type().Field(i).Tag.Get("json"))), append(cells, cell(v.Field(i)))
+		names = append(names, heading(v.Type().Field(i).Tag.Get("json")))
+		cells = append(cells, cell(v.Field(i)))
 	}
 	return names, cells
 }
@@ -93,7 +94,8 @@ func (t *table) add(row any) error {
 	}
 
 	_, err := io.WriteString(t.text, text)
-	if t.rows++; err == nil && t.rows%tableRows == 0 {
+	t.rows++
+	if err == nil && t.rows%tableRows == 0 {
 		return t.flush()
 	}
 	return err
@@ -128,7 +130,8 @@ func cell(v reflect.Value) string {
 	text := fmt.Sprint(v.Interface())
 	switch value := v.Interface().(type) {
 	case time.Time:
-		if text = ""; !value.IsZero() {
+		text = ""
+		if !value.IsZero() {
 			text = value.UTC().Format(time.RFC3339)
 		}
 	case []string:
@@ -160,7 +163,8 @@ func printable(text string) string {
 	for text != "" {
 		r, size := utf8.DecodeRuneInString(text)
 		part := text[:size]
-		if unicode.IsControl(r) || unicode.Is(unicode.Bidi_Control, r) || r == utf8.RuneError && size == 1 {
+		isInvalid := r == utf8.RuneError && size == 1
+		if unicode.IsControl(r) || unicode.Is(unicode.Bidi_Control, r) || isInvalid {
 			part = strings.Trim(strconv.QuoteToASCII(part), `"`)
 		}
 		b.WriteString(part)

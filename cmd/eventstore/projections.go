@@ -142,9 +142,10 @@ type resetProjection struct {
 func (r *resetProjection) Run(ctx context.Context, std stdio) error {
 	return r.withProjections(ctx, std, func(a *admin.Admin) error {
 		p, err := a.Projection(ctx, r.Name)
-		if err == nil {
-			err = r.confirm(ctx, std, "discard the state of the projection %q (%s), and rewrite the streams that it emits", r.Name, p.Status)
+		if err != nil {
+			return err
 		}
+		err = r.confirm(ctx, std, "discard the state of the projection %q (%s), and rewrite the streams that it emits", r.Name, p.Status)
 		if err != nil {
 			return err
 		}
@@ -177,16 +178,20 @@ func (d *deleteProjection) Run(ctx context.Context, std stdio) error {
 
 	return d.withProjections(ctx, std, func(a *admin.Admin) error {
 		p, err := a.Projection(ctx, d.Name)
-		if err == nil {
-			err = d.confirm(ctx, std, "delete the projection %q (%s)%s", d.Name, p.Status, strings.Join(what, " and "))
+		if err != nil {
+			return err
 		}
+		err = d.confirm(ctx, std, "delete the projection %q (%s)%s", d.Name, p.Status, strings.Join(what, " and "))
 		if err != nil {
 			return err
 		}
 
-		return std.doneUnless(a.DeleteProjection(ctx, d.Name, admin.DeleteProjectionOptions{
-			EmittedStreams: d.EmittedStreams, StateStream: d.StateStream, CheckpointStream: d.CheckpointStream,
-		}), "Deleted the projection %q", d.Name)
+		err = a.DeleteProjection(ctx, d.Name, admin.DeleteProjectionOptions{
+			EmittedStreams:   d.EmittedStreams,
+			StateStream:      d.StateStream,
+			CheckpointStream: d.CheckpointStream,
+		})
+		return std.doneUnless(err, "Deleted the projection %q", d.Name)
 	})
 }
 

@@ -115,7 +115,8 @@ func countRemovable(ctx context.Context, c *eventstore.Client, chunk int64) (all
 			continue
 		}
 
-		all, active = all+max(s.stored-kept, 0), active+max(int64(s.recent)-kept, 0)
+		all += max(s.stored-kept, 0)
+		active += max(int64(s.recent)-kept, 0)
 	}
 	return all, active, err
 }

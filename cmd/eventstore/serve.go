@@ -104,10 +104,23 @@ func (s *serve) Run(ctx context.Context, std stdio) error {
 	}
 
 	cfg := server.Config{
-		TCP: s.TCP, HTTP: s.HTTP, Secure: s.Secure, TLS: secure, DB: s.DB, Dialect: s.dialect, NoAuth: s.NoAuth, Logger: log,
-		Projections: s.Projections != "none", ProjectionsStopped: s.Projections == "stopped", EnableAtomPubOverHTTP: s.AtomPub,
-		AdvertiseHost: s.Advertise, AdvertiseHTTPPort: int(s.AdvertiseHTTP), AdvertiseTCPPort: int(s.AdvertiseTCP), AnyHost: s.AnyHost,
-		MaxAppendSize: s.MaxAppend, MaxAppendEventSize: s.MaxEvent,
+		TCP:                   s.TCP,
+		HTTP:                  s.HTTP,
+		Secure:                s.Secure,
+		TLS:                   secure,
+		DB:                    s.DB,
+		Dialect:               s.dialect,
+		NoAuth:                s.NoAuth,
+		Logger:                log,
+		Projections:           s.Projections != "none",
+		ProjectionsStopped:    s.Projections == "stopped",
+		EnableAtomPubOverHTTP: s.AtomPub,
+		AdvertiseHost:         s.Advertise,
+		AdvertiseHTTPPort:     int(s.AdvertiseHTTP),
+		AdvertiseTCPPort:      int(s.AdvertiseTCP),
+		AnyHost:               s.AnyHost,
+		MaxAppendSize:         s.MaxAppend,
+		MaxAppendEventSize:    s.MaxEvent,
 	}
 
 	if err := s.prepareContainer(ctx, log); err != nil {

@@ -52,7 +52,8 @@ func newPipeWriter(ctx context.Context, out io.Writer) pipeWriter {
 func (w pipeWriter) Write(b []byte) (int, error) {
 	const windowsBroken, windowsClosing = syscall.Errno(109), syscall.Errno(232)
 	n, err := w.to.Write(b)
-	if errors.Is(err, syscall.EPIPE) || runtime.GOOS == "windows" && (errors.Is(err, windowsBroken) || errors.Is(err, windowsClosing)) {
+	brokenOnWindows := runtime.GOOS == "windows" && (errors.Is(err, windowsBroken) || errors.Is(err, windowsClosing))
+	if errors.Is(err, syscall.EPIPE) || brokenOnWindows {
 		err = errClosedPipe
 	}
 	return n, err

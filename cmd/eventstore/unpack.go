@@ -195,7 +195,8 @@ func skipPadding(in *bufio.Reader) {
 	for {
 		b, _ := in.Peek(max(in.Buffered(), 1))
 		n := len(b) - len(bytes.TrimLeft(b, "\x00\r\n \x1a"))
-		if _, _ = in.Discard(n); n == 0 {
+		_, _ = in.Discard(n)
+		if n == 0 {
 			return
 		}
 	}
