@@ -121,7 +121,7 @@ func askByNameOrAddress(transport *http.Transport, r *http.Request) (*http.Respo
 	return transport.RoundTrip(byAddress)
 }
 
-// stallGuard detects a server that has stopped sending data. Its timer runs only during a Read, so time spent writing
+// stallGuard detects a server that has stopped sending data. It stops its timer after each Read, so time spent writing
 // the backup does not count toward the timeout.
 type stallGuard struct {
 	from    io.Reader

@@ -79,8 +79,8 @@ func contextNames() (names []string, err error) {
 
 var errNoContext = errors.New("no such context: see eventstore context list")
 
-// findContext loads the saved context with the given name. It rejects a file that other users can access, because the
-// file may contain a password.
+// findContext loads the saved context with the given name. Except on Windows, it rejects a file that other users can
+// access, because the file may contain a password.
 func findContext(name string) (saved savedContext, err error) {
 	path, err := contextPath(name)
 	if err != nil {

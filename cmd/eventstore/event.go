@@ -77,8 +77,9 @@ func (l *eventLine) eventData() (e eventstore.EventData, err error) {
 	return e, err
 }
 
-// splitBytes chooses how to print an event's data or metadata without losing bytes. Valid JSON is returned as value,
-// and anything else as binary. text holds the original if it could not be restored from value alone.
+// splitBytes chooses how to print an event's data or metadata without losing bytes. If mayBeJSON is set, valid JSON is
+// returned as value, unless it is nested too deeply. Anything else is returned as binary. text holds the original if it
+// could not be restored from value alone.
 func splitBytes(b []byte, mayBeJSON bool) (value json.RawMessage, text string, binary []byte) {
 	const maxDepth = 10000 // nesting limit of encoding/json; the enclosing line uses up one level
 	if !mayBeJSON || !utf8.Valid(b) {

@@ -45,7 +45,7 @@ func (r *lineReader) next() ([]byte, error) {
 		return nil, err
 	}
 
-	// Fast path: the line holds a single object, so there is no need to scan it.
+	// Fast path: assume that a line that starts with { and ends with } is one whole object, and skip the scan.
 	if line := bytes.TrimSpace(r.rest); !r.inArray && line[0] == '{' && line[len(line)-1] == '}' && r.rest[len(r.rest)-1] == '\n' {
 		r.advance(len(r.rest))
 		return line, nil

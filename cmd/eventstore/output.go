@@ -23,8 +23,8 @@ func (o output) isTable(std stdio) bool {
 	return o.Output == "table" || o.Output != "json" && std.outTerminal
 }
 
-// outputBuffer is the buffer size for commands that print a lot. Each write to standard output starts a goroutine, so
-// small writes are costly: a 4 KiB buffer makes the read command 15% slower.
+// outputBuffer is the buffer size for commands that print a lot. Each write to standard output starts a goroutine (see
+// program.AbandonAfter), so small writes are costly: a 4 KiB buffer makes the read command 15% slower.
 const outputBuffer = 16 << 10
 
 // tableRows is how many rows a table buffers to align its columns before it prints them.
