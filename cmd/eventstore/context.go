@@ -123,9 +123,11 @@ func (a *addContext) Validate() (err error) {
 		// Let kong report the missing argument.
 		return nil
 	}
-	if _, err = contextPath(a.Name); err == nil {
-		a.target, err = eventstore.ParseTarget(a.Target)
+	if _, err := contextPath(a.Name); err != nil {
+		return err
 	}
+
+	a.target, err = eventstore.ParseTarget(a.Target)
 	return cmp.Or(err, checkHTTPURL(a.HTTP))
 }
 
@@ -238,20 +240,20 @@ type deleteContext struct {
 // Run deletes the context's file. If it was the default context, Run also clears the default.
 func (d *deleteContext) Run(std stdio) error {
 	path, err := contextPath(d.Name)
-	if err == nil {
-		err = os.Remove(path)
+	if err != nil {
+		return err
+	}
+	if err := os.Remove(path); errors.Is(err, fs.ErrNotExist) {
+		return errNoContext
+	} else if err != nil {
+		return err
 	}
 
 	chosen, _ := defaultContext()
 	left, _ := contextNames()
 	// File names are case-insensitive on macOS and Windows, so deleting "Prod" may have removed the default, "prod".
 	wasDefault := strings.EqualFold(chosen, d.Name) && !slices.Contains(left, chosen)
-	switch {
-	case errors.Is(err, fs.ErrNotExist):
-		return errNoContext
-	case err != nil:
-		return err
-	case !wasDefault:
+	if !wasDefault {
 		std.done("Deleted the context %q", d.Name)
 		return nil
 	}

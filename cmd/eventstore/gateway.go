@@ -64,9 +64,11 @@ func (c *gatewayCommand) Validate() error {
 }
 
 func splitListenAddress(addr string) (host, port string, err error) {
-	if host, port, err = net.SplitHostPort(addr); err == nil {
-		_, err = strconv.ParseUint(port, 10, 16)
+	host, port, err = net.SplitHostPort(addr)
+	if err != nil {
+		return "", "", err
 	}
+	_, err = strconv.ParseUint(port, 10, 16)
 	return host, port, err
 }
 

@@ -20,7 +20,8 @@ type output struct {
 }
 
 func (o output) isTable(std stdio) bool {
-	return o.Output == "table" || o.Output != "json" && std.outTerminal
+	tableByDefault := o.Output != "json" && std.outTerminal
+	return o.Output == "table" || tableByDefault
 }
 
 // outputBuffer is the buffer size for commands that print a lot. Each write to standard output starts a goroutine (see

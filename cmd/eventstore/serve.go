@@ -145,18 +145,19 @@ func (s *serve) Run(ctx context.Context, std stdio) error {
 	}
 
 	for _, url := range append(urls, pageLine) {
-		if url != "" && err == nil {
-			_, err = fmt.Fprintln(std.out, url)
+		if url == "" {
+			continue
+		}
+		if _, err := fmt.Fprintln(std.out, url); err != nil {
+			return errors.Join(err, stopPage(), srv.Close())
 		}
 	}
 
-	if err == nil {
-		select {
-		case <-ctx.Done():
-		case <-srv.Done():
-		}
+	select {
+	case <-ctx.Done():
+	case <-srv.Done():
 	}
-	return errors.Join(err, stopPage(), srv.Close())
+	return errors.Join(stopPage(), srv.Close())
 }
 
 // runningServer is what the serve command needs from a started server or cluster, to wait for it and stop it.

@@ -47,12 +47,13 @@ func (s *serve) officialTarget(nodes []string, secure *tls.Config) (target, advi
 	if len(nodes) > 1 && s.Advertise != "" {
 		gossiped = s.Advertise
 	}
+	bothLoopback := gossiped == "localhost" && host == "127.0.0.1"
 	switch {
 	case !s.NoAuth && secure == nil:
 		return "", "they do not send credentials without TLS, so they have only anonymous access: use eventstore dev, or add --no-auth"
 	case !s.NoAuth:
 		return "", "they need credentials in their connection string, and a tlsCAFile unless they trust the issuer of --tls-cert"
-	case gossiped != host && (gossiped != "localhost" || host != "127.0.0.1"):
+	case gossiped != host && !bothLoopback:
 		return "", "they follow gossip to --advertise-host, so they must reach these ports at " + gossiped
 	}
 

@@ -66,10 +66,11 @@ func (r *remote) probeSeed(ctx context.Context, addr string) probeResult {
 	node := *r
 	node.target.Addr = addr
 	a, err := node.admin(ctx, stdio{})
-	if err == nil {
-		err = a.Ping(ctx)
+	if err != nil {
+		return probeResult{node: &node, err: err}
 	}
 
+	err = a.Ping(ctx)
 	isOnlySeed := addr == r.target.Addr
 	if err != nil || isOnlySeed {
 		return probeResult{node: &node, err: err}
