@@ -49,6 +49,7 @@ func NewBreaker(cfg BreakerConfig) *Breaker {
 	if cfg.Reset <= 0 {
 		cfg.Reset = time.Minute
 	}
+
 	return &Breaker{cfg: cfg, breaker: gobreaker.NewTwoStepCircuitBreaker[any](gobreaker.Settings{
 		Timeout:     cfg.Reset,
 		ReadyToTrip: func(c gobreaker.Counts) bool { return int64(c.ConsecutiveFailures) >= int64(cfg.Failures) },
@@ -61,7 +62,8 @@ type breakerWriter struct {
 	breaker *Breaker
 }
 
-// errNotCounted is the result of a call that says nothing about the writer.
+// errNotCounted tells the circuit breaker to count a call as neither a success nor a failure. It is used when the
+// outcome says nothing about the callee's health, such as after the caller has canceled.
 var errNotCounted = errors.New("the request has ended")
 
 func (b *breakerWriter) HandleCommand(ctx context.Context, command, state *anypb.Any, meta *chiefpb.MetaData) (events []*anypb.Any, err error) {
@@ -98,11 +100,14 @@ func (b *Breaker) Do(ctx context.Context, do func(context.Context) error) error 
 	if err != nil {
 		return openError{failure(codes.Unavailable, ReasonNotStored, fmt.Sprintf("the circuit breaker is open for up to %v because recent calls failed", b.cfg.Reset))}
 	}
-	result := errNotCounted // also after a panic
+
+	result := errNotCounted // stays in place if do panics
 	defer func() { done(result) }()
+
 	limited, cancel := context.WithTimeout(ctx, b.cfg.CallTimeout)
 	defer cancel()
 	err = do(limited)
+
 	code := status.Code(err)
 	switch {
 	case ctx.Err() != nil:

@@ -19,24 +19,27 @@ import (
 	"github.com/goeventstore/eventstore/internal/app/engine"
 )
 
-// command is a request to ProcessCommand with what its headers say.
+// command is a ProcessCommand request together with its parsed headers.
 type command struct {
 	*chiefpb.ProcessCommandRequest
 	conditions
-	propagated []string // names and values
-	persisted  []*chiefpb.Header
-	states     claim // of its present attempt
+	propagated []string          // headers to forward to the writer, as alternating names and values
+	persisted  []*chiefpb.Header // headers to store with the events
+	states     claim             // memory reserved for the states of the current attempt
 }
 
-// processCommand handles a command with the state that the entity has now. When another process stores an event before the
-// new events are stored, it starts again. So it also answers with a state that was the last one during the request.
+// processCommand applies a command to the entity's current state and stores the resulting events. If another process
+// appends to the entity first, the command is handled again. The reply therefore always has a state that was the latest
+// at some point during the request.
 func (s *Service) processCommand(ctx context.Context, r *chiefpb.ProcessCommandRequest) (*chiefpb.ProcessCommandResponse, error) {
 	if missing(r.GetCommand()) {
 		return nil, status.Error(codes.InvalidArgument, "no command sent")
 	}
+
 	received, _ := metadata.FromIncomingContext(ctx)
 	c := &command{ProcessCommandRequest: r, states: claim{budget: &s.memory.states}}
 	defer c.states.release()
+
 	var err error
 	if c.conditions, err = conditionsOf(ctx); err != nil {
 		return nil, err
@@ -47,11 +50,14 @@ func (s *Service) processCommand(ctx context.Context, r *chiefpb.ProcessCommandR
 	if c.persisted, err = s.persistedHeaders(received); err != nil {
 		return nil, err
 	}
+
+	// Count the command toward the memory limit until it is answered.
 	waiting := claim{budget: &s.memory.commands}
 	defer waiting.release()
 	if err := waiting.add(proto.Size(r) + headerBytes(received) + commandOverhead); err != nil {
 		return nil, err
 	}
+
 	ctx = withTraceHeaders(ctx, received)
 	var after entity
 	connection := s.client.Transport().Connection()
@@ -62,21 +68,23 @@ func (s *Service) processCommand(ctx context.Context, r *chiefpb.ProcessCommandR
 			return events, err
 		},
 	})
+
 	switch {
 	case err == nil:
 		if s.compactor != nil {
 			s.compactor.Stored(s.stream(r.GetEntityId()), int64(after.meta.GetRevisionNumber())-1, connection)
 		}
 		return &chiefpb.ProcessCommandResponse{State: after.state, Meta: after.meta}, nil
-	case c.key != "" && eventstore.MaybeApplied(err) && ctx.Err() == nil: // clients may repeat this one
+	// A command with an idempotency key is safe to retry, so report UNAVAILABLE even though it may be stored.
+	case c.key != "" && eventstore.MaybeApplied(err) && ctx.Err() == nil:
 		return nil, failure(codes.Unavailable, ReasonMaybeStored, "the command's events may have been stored: "+err.Error())
 	}
 	return nil, err
 }
 
-// decide reads an entity, and returns the events of a command and the entity after them.
+// decide makes one attempt at a command. It loads the entity, and returns the updated entity and the events to append.
 func (s *Service) decide(ctx context.Context, t *engine.Turn[struct{}], c *command) (entity, []eventstore.EventData, error) {
-	c.states.release()
+	c.states.release() // free the memory that the previous attempt reserved
 	connection := s.engine.Streams.Connection()
 	before, err := s.load(ctx, c.GetEntityId())
 	if err == nil {
@@ -88,16 +96,20 @@ func (s *Service) decide(ctx context.Context, t *engine.Turn[struct{}], c *comma
 	if err != nil {
 		return before, nil, err
 	}
+
+	// A retry of a command that was already stored gets the original result, and appends nothing.
 	if first, found, err := s.resultOf(ctx, c.key, before); found || err != nil {
 		return first, nil, err
 	}
 	if err := c.check(before); err != nil {
 		return before, nil, err
 	}
+
 	after, events, err := s.handle(ctx, before, c)
 	if err != nil || len(events) == 0 {
 		return after, nil, err
 	}
+
 	if events[len(events)-1].Metadata, err = s.remember(c.key, after.meta.GetRevisionNumber(), before.keys); err != nil {
 		return after, nil, err
 	}
@@ -105,21 +117,24 @@ func (s *Service) decide(ctx context.Context, t *engine.Turn[struct{}], c *comma
 }
 
 const (
-	// maxAppend is the size of the largest append.
+	// maxAppend limits the total size in bytes of one command's events and their states.
 	maxAppend = 64 << 20
-	// defaultStateBytes leaves 1 MiB of a gRPC message for the command or the event that is sent with the state.
+	// defaultStateBytes is the default size limit for a state. It leaves 1 MiB of a 4 MiB gRPC message for the command
+	// or event that travels with the state.
 	defaultStateBytes = 3 << 20
-	// eventRoom is how much larger than the largest state a revision may be. The rest of the 1 MiB is for what a message
-	// has besides the revision, such as the id of a subscription.
+	// eventRoom is the extra space that an event and its metadata may use on top of the state size limit. It is a
+	// little under 1 MiB, which leaves space for the other fields of a gRPC message, such as a subscription ID.
 	eventRoom = 1000 << 10
 )
 
-// handle asks the writer what a command does. It returns the events to store, and the entity after them.
+// handle runs the business rules. It asks the writer for the command's events, and then for the state after each event.
+// It returns the updated entity and the encoded events.
 func (s *Service) handle(ctx context.Context, e entity, c *command) (entity, []eventstore.EventData, error) {
 	events, err := s.cfg.Writer.HandleCommand(metadata.AppendToOutgoingContext(ctx, c.propagated...), c.GetCommand(), e.state, e.meta)
 	if err != nil {
 		return e, nil, err
 	}
+
 	var stored []eventstore.EventData
 	size, before, now := 0, proto.Size(e.state), timestamppb.New(time.Now())
 	for _, event := range events {
@@ -129,10 +144,12 @@ func (s *Service) handle(ctx context.Context, e entity, c *command) (entity, []e
 		if err := s.check("event", event, s.eventTypes); err != nil {
 			return e, nil, err
 		}
+
 		if e.last++; e.last >= math.MaxUint32 {
 			return e, nil, status.Error(codes.FailedPrecondition, "the entity has reached the maximum revision number")
 		}
 		e.meta = &chiefpb.MetaData{EntityId: e.meta.GetEntityId(), RevisionNumber: uint32(e.last + 1), RevisionDate: now, Headers: c.persisted}
+
 		e.state, err = s.cfg.Writer.HandleEvent(ctx, event, e.state, e.meta)
 		if err != nil {
 			return e, nil, err
@@ -146,6 +163,7 @@ func (s *Service) handle(ctx context.Context, e entity, c *command) (entity, []e
 		if err := s.checkSize(&chiefpb.Revision{Event: event, State: e.state, Meta: e.meta}, before); err != nil {
 			return e, nil, err
 		}
+
 		data, err := e.encode(event)
 		if err != nil {
 			return e, nil, err
@@ -161,13 +179,14 @@ func (s *Service) handle(ctx context.Context, e entity, c *command) (entity, []e
 	return e, stored, nil
 }
 
-// checkSize returns an error if a new revision is larger than Config.MaxStateBytes allows. before is the size of the stored
-// state. If that is above the limit, the entity must still be able to get smaller.
+// checkSize rejects a new revision that exceeds the size limits. before is the size of the currently stored state. If
+// that state is already too large, the limits are relaxed so that commands can still shrink it.
 func (s *Service) checkSize(r *chiefpb.Revision, before int) error {
 	if size := proto.Size(r.GetState()); size > max(s.cfg.MaxStateBytes, before) {
 		return failure(codes.ResourceExhausted, ReasonNotStored,
 			fmt.Sprintf("the new state is %d bytes, which exceeds the limit of %d: make the state smaller or raise the limit", size, s.cfg.MaxStateBytes))
 	}
+
 	limit := s.cfg.MaxStateBytes + eventRoom
 	if before > limit {
 		limit = before + eventRoom
@@ -179,10 +198,12 @@ func (s *Service) checkSize(r *chiefpb.Revision, before int) error {
 	return nil
 }
 
-// missing reports whether a message is missing or has no content. Some languages send an empty one instead of none.
+// missing reports whether a message is nil or empty. Both mean "not set", because some languages send an empty message
+// in place of nil.
 func missing(m *anypb.Any) bool { return m.GetTypeUrl() == "" && len(m.GetValue()) == 0 }
 
-// check returns an error if Config.CheckTypes does not allow the type of an event or a state.
+// check rejects an event or state whose type is not on the allow list. It accepts everything unless Config.CheckTypes
+// is set.
 func (s *Service) check(what string, m *anypb.Any, allowed map[protoreflect.FullName]bool) error {
 	if s.cfg.CheckTypes && !allowed[m.MessageName()] {
 		return status.Errorf(codes.InvalidArgument, "invalid %s: %s", what, m.GetTypeUrl())

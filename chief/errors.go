@@ -23,25 +23,27 @@ const (
 	ReasonMaybeStored = "MAYBE_STORED" // a retry is safe only with the same idempotency key
 )
 
-// failure returns an error of the service with an ErrorInfo.
+// failure builds a gRPC error whose details tell the client, through reason, whether its events may have been stored.
 func failure(code codes.Code, reason, text string) error {
 	s, err := status.New(code, strings.ToValidUTF8(text, "\uFFFD")).WithDetails(&errdetails.ErrorInfo{Domain: ErrorDomain, Reason: reason})
-	if err != nil { // only for codes.OK
+	if err != nil { // WithDetails fails only for codes.OK
 		return status.Error(code, text)
 	}
 	return s.Err()
 }
 
-// withStatusTrailer makes a method send each error also as an encoded google.rpc.Status, as Chief of State does. gRPC does
-// that only for errors with details, and some clients read nothing else. The trailer has the error that the interceptors
-// return, because clients compare it with the code of the reply.
+// withStatusTrailer wraps a method so that every error is also sent in a trailer, as an encoded google.rpc.Status.
+// Chief of State does this, and some clients look nowhere else. gRPC itself adds the trailer only to errors with
+// details.
 func withStatusTrailer(method grpc.MethodDesc) grpc.MethodDesc {
 	handle := method.Handler
 	method.Handler = func(server any, ctx context.Context, decode func(any) error, intercept grpc.UnaryServerInterceptor) (any, error) {
+		// Encode the error after the interceptors have run, because clients compare the trailer with the reply's code.
 		out, err := handle(server, ctx, decode, intercept)
 		if failed, ok := status.FromError(err); err != nil && ok && len(failed.Proto().GetDetails()) == 0 {
 			if encoded, err := proto.Marshal(failed.Proto()); err == nil {
-				_ = grpc.SetTrailer(ctx, metadata.Pairs("grpc-status-details-bin", string(encoded))) // fails if the client has gone
+				// Ignore the error, which only means that the client has disconnected.
+				_ = grpc.SetTrailer(ctx, metadata.Pairs("grpc-status-details-bin", string(encoded)))
 			}
 		}
 		return out, err
@@ -49,16 +51,19 @@ func withStatusTrailer(method grpc.MethodDesc) grpc.MethodDesc {
 	return method
 }
 
-// statusError returns the error that the client gets. It keeps the status of the writer.
+// statusError converts an error to the gRPC status that the client receives. An error that already has a status, such
+// as a rejection by the write handler, is returned unchanged.
 func statusError(err error) error {
 	if _, ok := status.FromError(err); ok {
 		return err
 	}
+
 	code, reason, text := codes.Internal, ReasonNotStored, err.Error()
 	if eventstore.MaybeApplied(err) {
-		// Many clients repeat a request after UNAVAILABLE, and this one could have an effect twice.
+		// Avoid UNAVAILABLE here. Many clients retry it automatically, which could apply the command twice.
 		code, reason, text = codes.Unknown, ReasonMaybeStored, "the command's events may have been stored: "+text
 	}
+
 	switch {
 	case errors.Is(err, context.DeadlineExceeded):
 		code = codes.DeadlineExceeded

@@ -14,7 +14,8 @@ import (
 	"github.com/goeventstore/eventstore/chief/chiefpb"
 )
 
-// headerNames checks the names, and returns each one once, in its first spelling.
+// headerNames validates a configured list of header names and removes duplicates. If two names differ only in case, the
+// first spelling is kept.
 func headerNames(names []string) ([]string, error) {
 	var all []string
 	for _, name := range names {
@@ -40,7 +41,7 @@ func isPrintable(text string) bool {
 	return !strings.ContainsFunc(text, func(c rune) bool { return c < ' ' || c > '~' })
 }
 
-// headerBytes returns the size of the headers of a request.
+// headerBytes returns the total size of a request's header names and values.
 func headerBytes(received metadata.MD) (bytes int) {
 	for name, values := range received {
 		for _, value := range values {
@@ -50,17 +51,18 @@ func headerBytes(received metadata.MD) (bytes int) {
 	return bytes
 }
 
-// traceHeaders are those of the W3C's Trace Context and Baggage.
+// traceHeaders lists the distributed tracing headers that the W3C Trace Context and Baggage standards define.
 var traceHeaders = []string{"traceparent", "tracestate", "baggage"}
 
-// withTraceHeaders adds the trace headers of a request to the calls that are made with the context, unless an interceptor
-// of the server has set them. OpenTelemetry replaces them when it records a call. A header that cannot be sent is left out,
-// because a broken trace is no reason to refuse a command.
+// withTraceHeaders returns a context that forwards the request's trace headers to outgoing calls. OpenTelemetry
+// replaces the forwarded headers if it records the call.
 func withTraceHeaders(ctx context.Context, received metadata.MD) context.Context {
 	sent, _ := metadata.FromOutgoingContext(ctx)
 	var pairs []string
 	for _, name := range traceHeaders {
 		for _, value := range received[name] {
+			// Keep a header that a server interceptor has already set. Drop a value that gRPC cannot send, because a
+			// broken trace should not fail the command.
 			if len(sent[name]) == 0 && isPrintable(value) {
 				pairs = append(pairs, name, value)
 			}
@@ -69,11 +71,12 @@ func withTraceHeaders(ctx context.Context, received metadata.MD) context.Context
 	return metadata.AppendToOutgoingContext(ctx, pairs...)
 }
 
-// propagatedHeaders returns the names and values of the headers that the writer gets only with the command.
+// propagatedHeaders selects the request headers to forward to the write handler's HandleCommand. It returns them as
+// alternating names and values.
 func (s *Service) propagatedHeaders(received metadata.MD) (pairs []string, err error) {
 	for _, name := range s.cfg.PropagatedHeaders {
 		if hasName(traceHeaders, name) {
-			continue
+			continue // trace headers are forwarded separately, with every call
 		}
 		for _, value := range received.Get(name) {
 			if !isBinary(name) && !isPrintable(value) {
@@ -85,7 +88,7 @@ func (s *Service) propagatedHeaders(received metadata.MD) (pairs []string, err e
 	return pairs, nil
 }
 
-// persistedHeaders returns the headers that are stored with the events of a request.
+// persistedHeaders selects the request headers to store with the command's events.
 func (s *Service) persistedHeaders(received metadata.MD) (headers []*chiefpb.Header, err error) {
 	for _, name := range s.cfg.PersistedHeaders {
 		for _, value := range received.Get(name) {

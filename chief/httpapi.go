@@ -48,17 +48,20 @@ func (s *Service) HTTPHandler() http.Handler {
 		} else {
 			err = refuse(http.StatusNotFound, codes.Unimplemented, "the path must be /v1/commands/{entityId}/process or /v1/entities/{entityId}/state")
 		}
+
 		held := claim{budget: &s.memory.states}
 		defer held.release()
 		if err == nil {
-			// The events of a command are stored, so its client must get the reply.
+			// Only queries can fail on the memory limit. A command is already stored, so its client must get the reply.
 			if full := held.add(proto.Size(out)); r.Method != http.MethodPost {
 				err = full
 			}
 		}
 		if held.bytes > smallBytes {
-			_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(max(s.cfg.Timeout, replyTime))) // not every server supports it
+			// Keep a slow client from holding the memory forever. Not every server supports deadlines.
+			_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(max(s.cfg.Timeout, replyTime)))
 		}
+
 		var body []byte
 		if err == nil {
 			body, err = json.Marshal(struct {
@@ -74,8 +77,8 @@ func (s *Service) HTTPHandler() http.Handler {
 	})
 }
 
-// replyTime is how long a client has at least to take a large reply, or to send the rest of a command that is refused. A large
-// reply counts for the limit of all states meanwhile.
+// replyTime is the minimum time that a slow HTTP client gets to download a large reply, or to finish uploading a
+// rejected command. A large reply counts toward the memory limit for states until it has been sent.
 const replyTime = 30 * time.Second
 
 // result is a response of ProcessCommand or GetState.
@@ -85,8 +88,8 @@ type result interface {
 	GetMeta() *chiefpb.MetaData
 }
 
-// entityIn returns the entity id between two parts of the path. The id may have a "/", also without an escape, because
-// some proxies remove escapes.
+// entityIn extracts the entity ID from a URL path of the form before + ID + after. The ID may contain unescaped
+// slashes, because some proxies decode %2F.
 func entityIn(u *url.URL, before, after string) (id string, ok bool) {
 	if id, ok = strings.CutPrefix(u.Path, before); ok {
 		id, ok = strings.CutSuffix(id, after)
@@ -105,6 +108,7 @@ func (s *Service) processHTTP(w http.ResponseWriter, r *http.Request, id string)
 	if r.Method != http.MethodPost {
 		return nil, refuse(http.StatusMethodNotAllowed, codes.Unimplemented, "the method must be POST, got %s", r.Method)
 	}
+
 	headers, err := headersOf(r)
 	if err != nil {
 		return nil, err
@@ -113,11 +117,12 @@ func (s *Service) processHTTP(w http.ResponseWriter, r *http.Request, id string)
 	if err != nil {
 		return nil, err
 	}
+
 	ctx := metadata.NewIncomingContext(r.Context(), headers)
 	return serve(ctx, s, &chiefpb.ProcessCommandRequest{EntityId: id, Command: command}, s.processCommand)
 }
 
-// headersOf returns the headers in the form that they have in a gRPC request.
+// headersOf converts HTTP request headers to gRPC metadata. It lowercases the names and decodes binary values.
 func headersOf(r *http.Request) (metadata.MD, error) {
 	headers := make(metadata.MD, len(r.Header))
 	for name, values := range r.Header {
@@ -136,29 +141,34 @@ func headersOf(r *http.Request) (metadata.MD, error) {
 	return headers, nil
 }
 
-// largestBody is the size of the largest request. A command can have 4 MiB before its encoding as base64, as with gRPC.
+// largestBody is the size limit for an HTTP request body. It fits a 4 MiB command, the gRPC limit, after base64
+// encoding.
 const largestBody = 6 << 20
 
 // readCommand returns the command in the body of a request. The body must arrive within Config.Timeout.
 func (s *Service) readCommand(w http.ResponseWriter, r *http.Request) (*anypb.Any, error) {
-	// Browsers send this type to another site only if that site allows it.
+	// Requiring JSON prevents cross-site request forgery. Browsers send this type to another site only if it allows
+	// that.
 	if kind, _, err := mime.ParseMediaType(r.Header.Get("Content-Type")); err != nil || kind != "application/json" {
 		return nil, refuse(http.StatusUnsupportedMediaType, codes.InvalidArgument, "the Content-Type header must be application/json, got %q", r.Header.Get("Content-Type"))
 	}
+
 	connection := http.NewResponseController(w)
-	_ = connection.SetReadDeadline(time.Now().Add(s.cfg.Timeout)) // not every server supports it
+	_ = connection.SetReadDeadline(time.Now().Add(s.cfg.Timeout)) // not every server supports deadlines
 	source := &countedBody{Reader: http.MaxBytesReader(w, r.Body, largestBody), claim: claim{budget: &s.memory.commands}}
 	defer source.release()
+
 	body, err := io.ReadAll(source)
 	if source.refusal != nil {
 		source.release()
-		// Without the rest of the body the server would close the connection, and the client could miss the reply.
+		// Drain the body. Otherwise, the server would close the connection and the client could miss our error.
 		_ = connection.SetReadDeadline(time.Now().Add(max(s.cfg.Timeout, replyTime)))
 		_, _ = io.Copy(io.Discard, source.Reader)
 		return nil, source.refusal
 	}
 	if err == nil {
-		_ = connection.SetReadDeadline(time.Time{}) // or the request would end then
+		// Clear the deadline, or it would cancel the request while the command is being processed.
+		_ = connection.SetReadDeadline(time.Time{})
 	}
 	if tooLarge := (*http.MaxBytesError)(nil); errors.As(err, &tooLarge) {
 		return nil, refuse(http.StatusRequestEntityTooLarge, codes.ResourceExhausted, "the request body exceeds the limit of %d bytes", largestBody)
@@ -166,6 +176,7 @@ func (s *Service) readCommand(w http.ResponseWriter, r *http.Request) (*anypb.An
 	if errors.Is(err, os.ErrDeadlineExceeded) {
 		return nil, refuse(http.StatusRequestTimeout, codes.DeadlineExceeded, "the request body did not arrive within %v", s.cfg.Timeout)
 	}
+
 	var in struct {
 		Command jsonAny `json:"command"`
 	}
@@ -178,11 +189,12 @@ func (s *Service) readCommand(w http.ResponseWriter, r *http.Request) (*anypb.An
 	return in.Command.Any, nil
 }
 
-// countedBody counts the bytes of a body as they arrive, so that a client that sends nothing holds up no others.
+// countedBody reserves memory for a request body as its bytes arrive. Reserving it up front would let a client that
+// sends nothing use up the budget.
 type countedBody struct {
 	io.Reader
 	claim
-	refusal error
+	refusal error // set when the memory budget is exhausted
 }
 
 func (b *countedBody) Read(p []byte) (int, error) {
@@ -193,7 +205,7 @@ func (b *countedBody) Read(p []byte) (int, error) {
 	return n, cmp.Or(b.refusal, err)
 }
 
-// httpStatus has the codes of google.rpc.Code whose status is not 500.
+// httpStatus maps gRPC codes to HTTP statuses, as google.rpc.Code specifies. Codes that are not listed map to 500.
 var httpStatus = map[codes.Code]int{
 	codes.Canceled:           499,
 	codes.InvalidArgument:    http.StatusBadRequest,
@@ -210,7 +222,8 @@ var httpStatus = map[codes.Code]int{
 	codes.Unauthenticated:    http.StatusUnauthorized,
 }
 
-// refusedRequest is an error with an HTTP status that no gRPC code has, such as 415.
+// refusedRequest attaches an explicit HTTP status to an error. It is needed for statuses that no gRPC code maps to,
+// such as 415.
 type refusedRequest struct {
 	err    error
 	status int
@@ -227,6 +240,7 @@ func replyError(w http.ResponseWriter, err error) {
 	if errors.As(err, &refused) {
 		err = refused.err
 	}
+
 	failed := status.Convert(statusError(err))
 	out := struct {
 		Error   string    `json:"error"`
@@ -240,6 +254,7 @@ func replyError(w http.ResponseWriter, err error) {
 			out.Reason = info.GetReason()
 		}
 	}
+
 	body, err := json.Marshal(out)
 	if err != nil {
 		body = []byte(`{"error":"cannot encode the error details","code":"INTERNAL"}`)
@@ -250,5 +265,5 @@ func replyError(w http.ResponseWriter, err error) {
 func reply(w http.ResponseWriter, httpStatus int, body []byte) {
 	w.Header().Set("Content-Type", "application/json")
 	w.WriteHeader(httpStatus)
-	_, _ = w.Write(append(body, '\n')) // an error means that the client has gone
+	_, _ = w.Write(append(body, '\n')) // fails only if the client has disconnected
 }

@@ -19,7 +19,7 @@ import (
 	"github.com/goeventstore/eventstore"
 )
 
-// httpHandler calls a handler of an application over HTTP, with the JSON of Chief of State.
+// httpHandler is an HTTP client for an application's write or read handler. It uses Chief of State's JSON protocol.
 type httpHandler struct {
 	base   *url.URL
 	client *http.Client
@@ -30,13 +30,15 @@ func newHTTPHandler(baseURL, path string, client *http.Client) (httpHandler, err
 	if err != nil || (base.Scheme != "http" && base.Scheme != "https") || base.Host == "" {
 		return httpHandler{}, fmt.Errorf("%w: chief: a handler URL must begin with http:// or https:// and have a host", eventstore.ErrArgument)
 	}
+
 	if client == nil {
 		client = http.DefaultClient
 	}
 	own := *client
 	own.CheckRedirect = func(next *http.Request, via []*http.Request) error {
 		switch {
-		case next.Method != http.MethodPost, len(via) >= 10: // after 301, 302 and 303 the request would have no body
+		// Do not follow a 301, 302 or 303, which would turn the POST into a GET without a body.
+		case next.Method != http.MethodPost, len(via) >= 10:
 			return http.ErrUseLastResponse
 		case client.CheckRedirect != nil:
 			return client.CheckRedirect(next, via)
@@ -46,7 +48,8 @@ func newHTTPHandler(baseURL, path string, client *http.Client) (httpHandler, err
 	return httpHandler{base: base.JoinPath(path), client: &own}, nil
 }
 
-// post calls a method of a write handler, and decodes the response. An empty body leaves out as it is.
+// post calls a method of the write handler and decodes the JSON response into out. An empty response leaves out
+// unchanged.
 func (h *httpHandler) post(ctx context.Context, method string, in, out any) error {
 	reply, err := h.send(ctx, method, in)
 	switch {
@@ -57,19 +60,20 @@ func (h *httpHandler) post(ctx context.Context, method string, in, out any) erro
 	case len(reply.body) == 0:
 		return nil
 	}
+
 	if err := json.Unmarshal(reply.body, out); err != nil {
 		return fmt.Errorf("decode the response of %s: %w", method, err)
 	}
 	return nil
 }
 
-// httpReply is a response whose body is read and closed.
+// httpReply is an HTTP response whose body has already been read into memory and closed.
 type httpReply struct {
 	*http.Response
-	body []byte // as UTF-8 without a byte-order mark, and without spaces around it
+	body []byte // converted to UTF-8, without a byte-order mark or surrounding whitespace
 }
 
-// send sends a request with the headers that the context has for gRPC.
+// send posts in as JSON and reads the whole response. Outgoing gRPC metadata in ctx is sent as HTTP headers.
 func (h *httpHandler) send(ctx context.Context, method string, in any) (*httpReply, error) {
 	body, err := json.Marshal(in)
 	if err != nil {
@@ -79,6 +83,7 @@ func (h *httpHandler) send(ctx context.Context, method string, in any) (*httpRep
 	if err != nil {
 		return nil, err
 	}
+
 	headers, _ := metadata.FromOutgoingContext(ctx)
 	for name, values := range headers {
 		for _, value := range values {
@@ -89,19 +94,22 @@ func (h *httpHandler) send(ctx context.Context, method string, in any) (*httpRep
 		}
 	}
 	r.Header.Set("Content-Type", "application/json")
+
 	response, err := h.client.Do(r)
 	if err != nil {
 		return nil, unreachable(err)
 	}
 	defer func() { _ = response.Body.Close() }()
-	body, err = io.ReadAll(io.LimitReader(response.Body, 2*maxAppend)) // base64 needs less than twice the size
+
+	body, err = io.ReadAll(io.LimitReader(response.Body, 2*maxAppend)) // doubled to allow for base64
 	if err != nil {
 		return nil, unreachable(err)
 	}
 	return &httpReply{response, bytes.TrimSpace(asUTF8(body))}, nil
 }
 
-// unreachable returns the error of a call without a response. It has the code that gRPC has then.
+// unreachable converts the error of an HTTP call that got no response to UNAVAILABLE, as gRPC would report it. Context
+// errors are returned unchanged.
 func unreachable(err error) error {
 	if errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded) || status.Code(err) == codes.Unavailable {
 		return err
@@ -109,6 +117,7 @@ func unreachable(err error) error {
 	return status.Error(codes.Unavailable, err.Error())
 }
 
+// refusals maps the HTTP statuses with which a handler can reject a request to the gRPC codes that the client receives.
 var refusals = map[int]codes.Code{
 	http.StatusBadRequest:         codes.InvalidArgument,
 	http.StatusForbidden:          codes.PermissionDenied,
@@ -126,7 +135,7 @@ func refusal(r *httpReply) error {
 	return status.Errorf(codes.Internal, "the handler replied %s: %s", r.Status, text)
 }
 
-// excerpt returns the beginning of a body, for the text of an error.
+// excerpt shortens a response body so that it can be quoted in an error message.
 func excerpt(body []byte) string {
 	return strings.TrimSpace(strings.ToValidUTF8(string(body[:min(len(body), 1000)]), ""))
 }

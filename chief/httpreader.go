@@ -43,26 +43,28 @@ func HTTPReader(baseURL string, client *http.Client) (func(context.Context, *chi
 	}, err
 }
 
-// isReadRefusal reports whether a reply with an error code is from the read handler, and not from a proxy or a web server.
+// isReadRefusal reports whether an HTTP error response means that the read handler rejected the event. It returns false
+// if the response could have come from a proxy or web server instead.
 func isReadRefusal(r *httpReply) bool {
 	isPage := bytes.HasPrefix(r.body, []byte("<")) || strings.Contains(strings.ToLower(r.Header.Get("Content-Type")), "html")
-	isRedirected := r.Request != nil && r.Request.Response != nil // perhaps to a login
+	isRedirected := r.Request != nil && r.Request.Response != nil // for example, to a login page
 	if isPage || isRedirected {
 		return false
 	}
+
 	switch r.StatusCode {
 	case http.StatusConflict, http.StatusPreconditionFailed, http.StatusUnprocessableEntity:
 		return true
-	case http.StatusBadRequest, http.StatusInternalServerError: // proxies have these too
+	case http.StatusBadRequest, http.StatusInternalServerError: // proxies also send these, so check the body
 		text := strings.ToLower(excerpt(r.body))
-		// A Go server that expects TLS replies with plain text and without headers.
+		// Require headers, because a Go server that expects TLS answers plain HTTP with a text and no headers at all.
 		return text != "" && !strings.Contains(text, strings.ToLower(http.StatusText(r.StatusCode))) && len(r.Header) > 0
 	default:
 		return false
 	}
 }
 
-// readResult returns nil if a reply says that the read handler has handled the event.
+// readResult interprets the read handler's response. It returns nil only if the handler confirmed the event.
 func readResult(r *httpReply) error {
 	switch successful, ok := parseSuccessful(r.body); {
 	case r.StatusCode == http.StatusOK && ok && successful:
@@ -76,16 +78,20 @@ func readResult(r *httpReply) error {
 	}
 }
 
-// parseSuccessful returns the field successful of a reply. ok is false if the body is not a reply of a read handler.
+// parseSuccessful extracts the "successful" field from a JSON body. ok is false if the body does not look like a read
+// handler's response.
 func parseSuccessful(body []byte) (successful, ok bool) {
 	var fields map[string]any
 	if json.Unmarshal(body, &fields) != nil || fields == nil {
 		return false, false
 	}
+
+	// Decode again into a struct, which matches the field name case-insensitively.
 	var reply struct {
 		Successful any `json:"successful"`
 	}
-	_ = json.Unmarshal(body, &reply) // it is an object. Unlike the map, this finds the name in upper case too
+	_ = json.Unmarshal(body, &reply) // the body is known to be a JSON object
+
 	switch value := reply.Successful.(type) {
 	case bool:
 		return value, true
@@ -94,6 +100,6 @@ func parseSuccessful(body []byte) (successful, ok bool) {
 	case float64:
 		return value == 1, value == 1 || value == 0
 	default:
-		return false, len(fields) == 0 // the JSON of protobuf leaves out false
+		return false, len(fields) == 0 // protobuf's JSON omits false fields, so {} means false
 	}
 }

@@ -41,6 +41,7 @@ func (w *httpWriter) HandleCommand(ctx context.Context, command, state *anypb.An
 		State   jsonAny   `json:"prior_state,omitzero"`
 		Meta    *jsonMeta `json:"prior_event_meta"`
 	}{jsonAny{command}, jsonAny{state}, metaOf(meta)}, &response)
+
 	if len(response.Events) == 0 {
 		return []*anypb.Any{response.Event.Any}, err
 	}

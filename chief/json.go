@@ -16,8 +16,8 @@ import (
 	"github.com/goeventstore/eventstore/chief/chiefpb"
 )
 
-// asUTF8 returns JSON as UTF-8 without a byte-order mark. The JSON may also be UTF-16. Without a mark, that is known by its
-// first character, which is ASCII.
+// asUTF8 converts JSON in UTF-8 or UTF-16 to UTF-8 without a byte-order mark. JSON starts with an ASCII character, so a
+// zero among the first two bytes reveals UTF-16 even without a mark.
 func asUTF8(text []byte) []byte {
 	var order binary.ByteOrder
 	switch {
@@ -27,6 +27,7 @@ func asUTF8(text []byte) []byte {
 	case text[1] == 0 || text[0] == 0xFF && text[1] == 0xFE:
 		order = binary.LittleEndian
 	}
+
 	if order != nil {
 		units := make([]uint16, len(text)/2)
 		for i := range units {
@@ -37,7 +38,8 @@ func asUTF8(text []byte) []byte {
 	return bytes.TrimPrefix(text, []byte("\uFEFF"))
 }
 
-// jsonAny is a google.protobuf.Any, which is base64 in JSON. An empty one is left out.
+// jsonAny represents a google.protobuf.Any in JSON, as a base64 string. A field tagged omitzero is omitted if the
+// message is empty.
 type jsonAny struct{ *anypb.Any }
 
 func (a jsonAny) IsZero() bool { return missing(a.Any) }
@@ -54,12 +56,13 @@ func (a *jsonAny) UnmarshalJSON(text []byte) error {
 	var encoded []byte
 	err := json.Unmarshal(text, &encoded)
 	if other := ""; errors.As(err, new(base64.CorruptInputError)) && json.Unmarshal(text, &other) == nil {
-		// The JSON of protobuf also allows base64 without padding, and with the alphabet for URLs.
+		// Protobuf's JSON format also allows unpadded and URL-safe base64, which encoding/json rejects.
 		encoded, err = base64.RawStdEncoding.DecodeString(strings.NewReplacer("-", "+", "_", "/").Replace(strings.TrimRight(other, "=")))
 	}
 	if err != nil {
 		return err
 	}
+
 	a.Any = new(anypb.Any)
 	return proto.Unmarshal(encoded, a.Any)
 }
@@ -84,12 +87,14 @@ func metaOf(m *chiefpb.MetaData) *jsonMeta {
 		date := m.GetRevisionDate().AsTime()
 		meta.RevisionDate = &date
 	}
+
 	for key, value := range m.GetData() {
 		if meta.Data == nil {
 			meta.Data = make(map[string]jsonAny)
 		}
 		meta.Data[key] = jsonAny{value}
 	}
+
 	for _, h := range m.GetHeaders() {
 		header := jsonHeader{Key: h.GetKey()}
 		switch value := h.GetValue().(type) {

@@ -13,34 +13,35 @@ import (
 	"google.golang.org/grpc/stats"
 )
 
-// Two things limit the memory of a service. A budget counts bytes whose number is known, and refuses more. A gate lets only
-// a few requests at a time receive something whose size is not known yet.
+// The service bounds its memory in two ways. When the size of some data is known, a budget counts the bytes and rejects
+// requests over the limit. When the size is not known yet, a semaphore lets only a few requests receive data at a time.
 
 const (
 	defaultWaitingBytes = 32 << 20
-	commandOverhead     = 8 << 10  // counts for each command, so that the number of small ones has a limit too
-	smallBytes          = 16 << 10 // a request or a subscription can always have so many bytes of states
+	commandOverhead     = 8 << 10  // added to each command's size, to limit the number of small commands too
+	smallBytes          = 16 << 10 // a request or subscription may always hold this many bytes of states
 
-	mostArrivals = 8  // gRPC requests whose message is being received
-	mostReads    = 16 // reads of requests from EventStore
-	mostLists    = 4  // requests for a list of revisions
-	mostPages    = 2  // gRPC subscriptions that read earlier events
+	// These constants limit how many operations of each kind run concurrently.
+	mostArrivals = 8
+	mostReads    = 16 // reads from EventStore on behalf of requests
+	mostLists    = 4  // requests that list an entity's revisions
+	mostPages    = 2  // gRPC subscriptions that are reading past events to catch up
 
-	// EventStore closes a connection on which more than 10 MiB wait to be sent. So for largeTime after the service has read
-	// more than largeRead bytes at once, it makes only mostLargeReads reads at a time.
+	// EventStore closes a connection that has more than 10 MiB waiting to be sent. To stay below that, a read of more
+	// than largeRead bytes lowers the number of concurrent reads to mostLargeReads, for the duration largeTime.
 	largeRead      = 512 << 10
 	largeTime      = 10 * time.Second
 	mostLargeReads = 2
 )
 
-// memory has the budgets and gates of a service.
+// memory holds the byte budgets and concurrency limits that bound a service's memory use.
 type memory struct {
-	commands    budget // from their arrival until their reply
-	states      budget // with their events, while a command is handled or a reply is sent over HTTP
-	subscribers budget // the last revision of each gRPC subscription
+	commands    budget // commands that have been received but not yet answered
+	states      budget // states and events that a request is working on or sending over HTTP
+	subscribers budget // the revision that each gRPC subscription sent last
 
 	reads, largeReads, lists, pages gate
-	lastLarge                       atomic.Pointer[time.Time] // of the last large read, or nil
+	lastLarge                       atomic.Pointer[time.Time] // when the last large read happened, or nil
 }
 
 func newMemory(waitingBytes int) *memory {
@@ -56,7 +57,7 @@ func newMemory(waitingBytes int) *memory {
 	}
 }
 
-// noteRead is called with the size of what was read from EventStore.
+// noteRead remembers the time of a read from EventStore if it was large, so that the following reads are throttled.
 func (m *memory) noteRead(bytes int) {
 	if bytes > largeRead {
 		now := time.Now()
@@ -69,39 +70,43 @@ func (m *memory) expectsLarge() bool {
 	return last != nil && time.Since(*last) < largeTime
 }
 
-// read calls a function that reads from EventStore, as soon as there are few enough others. do returns the size of its result.
+// read runs do, which reads from EventStore, as soon as the limit on concurrent reads allows. do must return the number
+// of bytes that it has read.
 func (m *memory) read(ctx context.Context, do func() (bytes int, err error)) error {
 	if err := m.reads.enter(ctx); err != nil {
 		return err
 	}
 	defer m.reads.leave()
+
 	if m.expectsLarge() {
 		if err := m.largeReads.enter(ctx); err != nil {
 			return err
 		}
 		defer m.largeReads.leave()
 	}
+
 	bytes, err := do()
 	m.noteRead(bytes)
 	return err
 }
 
-// budget counts the bytes of claims.
+// budget limits the total number of bytes that concurrent requests hold in memory.
 type budget struct {
-	what  string
+	what  string // names the counted data in error messages
 	limit int64
-	free  int64 // a claim of this size is never refused
+	free  int64 // a request may hold this many bytes even when the limit is reached
 	used  atomic.Int64
 }
 
-// claim is the part of a budget that one request has. It is for one goroutine, which must release it.
+// claim tracks the bytes that one request has reserved from a shared budget. It is not safe for concurrent use, and its
+// owner must release it.
 type claim struct {
 	budget *budget
 	bytes  int64
 }
 
-// add counts further bytes. It returns an error if the other claims have reached the limit. The claim's own bytes are no
-// reason for an error, so that a request of any size can succeed.
+// add reserves more bytes, and returns an error if other requests have already used up the budget. The caller's own
+// bytes are not compared with the limit, so a request of any size can succeed. The bytes stay reserved after an error.
 func (c *claim) add(bytes int) error {
 	b := c.budget
 	c.bytes += int64(bytes)
@@ -117,7 +122,8 @@ func (c *claim) release() {
 	c.bytes = 0
 }
 
-// gate has an element for each caller between enter and leave. Its capacity is the limit. Nobody closes it.
+// gate is a counting semaphore. Each holder puts one element into the channel, whose capacity is the limit. The channel
+// is never closed.
 type gate chan struct{}
 
 func (g gate) enter(ctx context.Context) error {
@@ -139,17 +145,19 @@ func (s *Service) ServerOptions() []grpc.ServerOption {
 	return []grpc.ServerOption{
 		grpc.StatsHandler(arrivals{make(gate, mostArrivals), s.cfg.Timeout}),
 		grpc.StaticStreamWindowSize(64 << 10),
-		grpc.StaticConnWindowSize(16 << 20), // gRPC keeps no bytes for this window
+		grpc.StaticConnWindowSize(16 << 20), // gRPC buffers no data for this window, so it can be large
 	}
 }
 
-// arrivals is a gate for gRPC requests. Only a stats.Handler can make a request wait before its message is received.
+// arrivals limits how many gRPC requests can receive their message at the same time. It is a stats.Handler because no
+// other hook can delay a request before its message is received.
 type arrivals struct {
 	gate     gate
-	patience time.Duration // after this time, a client that does not send its message holds up no others
+	patience time.Duration // frees the slot of a client that is slow to send its message, so that others can proceed
 }
 
-// arrival is the value of a request's context, and its key. leave is nil if the request has not entered the gate.
+// arrival is stored in a gRPC request's context, under a nil *arrival as the key. Its function frees the request's
+// semaphore slot, and is nil if the request never got a slot.
 type arrival struct{ leave func() }
 
 func (arrivals) TagRPC(ctx context.Context, info *stats.RPCTagInfo) context.Context {
@@ -164,6 +172,7 @@ func (a arrivals) HandleRPC(ctx context.Context, event stats.RPCStats) {
 	if !ok {
 		return
 	}
+
 	switch event := event.(type) {
 	case *stats.Begin:
 		if !event.IsClientStream && a.gate.enter(ctx) == nil {

@@ -18,17 +18,21 @@ import (
 	"github.com/goeventstore/eventstore/chief/internal/subscribepb"
 )
 
-// registerTools adds the services for tools to a server that does not have them.
+// registerTools registers the gRPC health and reflection services, unless the server already has them.
 func (s *Service) registerTools(server grpc.ServiceRegistrar) {
 	known, ok := server.(reflection.ServiceInfoProvider)
 	if !ok {
-		return // a second registration would end the program
+		// We cannot see which services the server has, and gRPC exits the program if a service is registered twice.
+		return
 	}
+
 	services := known.GetServiceInfo()
 	if _, has := services[grpc_health_v1.Health_ServiceDesc.ServiceName]; !has {
 		grpc_health_v1.RegisterHealthServer(server, s.health)
 	}
-	// reflection.Register adds an old version too. A server that has only one of them has made a choice.
+
+	// Reflection has two versions, v1 and v1alpha. If the server has either, assume that the program chose it on
+	// purpose.
 	_, old := services["grpc.reflection.v1alpha.ServerReflection"]
 	if _, has := services[grpc_reflection_v1.ServerReflection_ServiceDesc.ServiceName]; !has && !old {
 		grpc_reflection_v1.RegisterServerReflectionServer(server, reflection.NewServerV1(reflection.ServerOptions{
@@ -37,8 +41,8 @@ func (s *Service) registerTools(server grpc.ServiceRegistrar) {
 	}
 }
 
-// descriptors finds what is registered in the program, and the ChiefOfStateService with its messages. The program need not
-// have code of chief_of_state.v1, and if it has, that is used.
+// descriptors looks up protobuf descriptors for gRPC reflection. It prefers the program's own generated code, and falls
+// back to a built-in description of chief_of_state.v1, so reflection also works without that code.
 type descriptors struct{ registered *protoregistry.Files }
 
 func (d descriptors) FindFileByPath(path string) (protoreflect.FileDescriptor, error) {
@@ -62,8 +66,8 @@ func (d descriptors) FindDescriptorByName(name protoreflect.FullName) (protorefl
 	return found, err
 }
 
-// originalFile describes the messages of chiefpb under their names in Chief of State. It is not registered, because a name
-// can be registered only once in a program.
+// originalFile builds a protobuf file descriptor that presents our messages and services under their Chief of State
+// names. It stays out of the global registry, where it would clash with a program's own code for chief_of_state.v1.
 var originalFile = sync.OnceValues(func() (protoreflect.FileDescriptor, error) {
 	ours := protodesc.ToFileDescriptorProto(chiefpb.File_chief_chiefpb_chief_proto)
 	name, _, _ := strings.Cut(serviceName, ".ChiefOfStateService")
@@ -74,12 +78,15 @@ var originalFile = sync.OnceValues(func() (protoreflect.FileDescriptor, error) {
 		rename(m, "."+ours.GetPackage()+".", "."+name+".")
 		file.MessageType = append(file.MessageType, m)
 	}
+
 	for _, m := range ours.GetMessageType() {
 		if !strings.HasPrefix(m.GetName(), "Stored") {
 			add(m)
 		}
 	}
-	// The manager has many messages with the same fields. In chiefpb they are one.
+
+	// Add the read side messages. Chief of State has a request and a response type for each manager method. Many of
+	// them have identical fields, so chiefpb shares one type, which we copy under each name.
 	readSides := chiefpb.File_chief_chiefpb_readside_proto.Messages()
 	for _, message := range []protoreflect.Name{"HandleReadSideRequest", "HandleReadSideResponse", "ReadSideOffset"} {
 		add(protodesc.ToDescriptorProto(readSides.ByName(message)))
@@ -99,6 +106,7 @@ var originalFile = sync.OnceValues(func() (protoreflect.FileDescriptor, error) {
 		m.Name = proto.String(method + kind)
 		add(m)
 	}
+
 	manager := []string{"GetLatestOffset", "RestartReadSide", "PauseReadSide", "ResumeReadSide", "SkipOffset"}
 	for _, method := range manager {
 		manager = append(manager, method+"ByShard")
@@ -107,6 +115,7 @@ var originalFile = sync.OnceValues(func() (protoreflect.FileDescriptor, error) {
 		messageOf(method, "Request")
 		messageOf(method, "Response")
 	}
+
 	subscriptions := []string{"Subscribe", "SubscribeAll", "Unsubscribe", "UnsubscribeAll"}
 	for _, method := range subscriptions {
 		for _, message := range []string{method + "Request", method + "Response"} {
@@ -120,6 +129,7 @@ var originalFile = sync.OnceValues(func() (protoreflect.FileDescriptor, error) {
 			add(m)
 		}
 	}
+
 	for _, service := range []struct {
 		name    string
 		methods []string
@@ -138,7 +148,8 @@ var originalFile = sync.OnceValues(func() (protoreflect.FileDescriptor, error) {
 	return protodesc.NewFile(file, protoregistry.GlobalFiles)
 })
 
-// rename changes the package in the types of all fields.
+// rename moves a message's field types to another protobuf package, by replacing the prefix from with to. It includes
+// nested messages.
 func rename(m *descriptorpb.DescriptorProto, from, to string) {
 	for _, f := range m.GetField() {
 		if rest, ok := strings.CutPrefix(f.GetTypeName(), from); ok {

@@ -29,13 +29,13 @@ const (
 	ExpectedRevisionHeader = "chief-expected-revision"
 )
 
-// longestKey is the longest idempotency key, in bytes.
+// longestKey is the maximum length of an idempotency key, in bytes.
 const longestKey = 255
 
-// conditions are the optional headers of a command.
+// conditions holds the optional request headers that can keep a command from being applied.
 type conditions struct {
-	key      string // or empty
-	revision int64  // or -1
+	key      string // the idempotency key, or empty if there is none
+	revision int64  // the expected revision, or -1 if any revision is acceptable
 }
 
 func conditionsOf(ctx context.Context) (conditions, error) {
@@ -49,6 +49,7 @@ func conditionsOf(ctx context.Context) (conditions, error) {
 	default:
 		c.key = keys[0]
 	}
+
 	if revisions := received(ctx, ExpectedRevisionHeader); len(revisions) > 0 {
 		n, err := strconv.ParseUint(revisions[0], 10, 32)
 		if len(revisions) > 1 || err != nil {
@@ -67,16 +68,20 @@ func (c conditions) check(e entity) error {
 	return nil
 }
 
-// resultOf returns the entity after the command that had the key, and false if the last events do not know the key.
+// resultOf detects a retried command by its idempotency key. If a recent command had the same key, it returns the
+// entity as that command left it, and true.
 func (s *Service) resultOf(ctx context.Context, key string, e entity) (entity, bool, error) {
 	for i := len(e.keys.GetKeyHashes()) - 1; i >= 0 && key != ""; i-- {
 		if e.keys.GetKeyHashes()[i] != hash(key) || i >= len(e.keys.GetKeyRevisions()) {
 			continue
 		}
+
 		revision := e.keys.GetKeyRevisions()[i]
 		if e.keys.GetIdempotencyKey() == key && revision == e.meta.GetRevisionNumber() {
 			return e, true, nil
 		}
+
+		// Hashes can collide, so read the command's last event, which has the full key.
 		id := e.meta.GetEntityId()
 		stored, err := s.readRevision(ctx, id, revision)
 		if errors.Is(err, eventstore.ErrEventNotFound) || errors.Is(err, eventstore.ErrStreamNotFound) {
@@ -85,6 +90,7 @@ func (s *Service) resultOf(ctx context.Context, key string, e entity) (entity, b
 		if err != nil {
 			return e, false, err
 		}
+
 		var first entity
 		if err := first.decode(id, stored.Original()); err != nil {
 			return e, false, err
@@ -96,7 +102,8 @@ func (s *Service) resultOf(ctx context.Context, key string, e entity) (entity, b
 	return e, false, nil
 }
 
-// remember returns the metadata of the last event of a command. before is the metadata of the last event before it.
+// remember encodes the idempotency keys to store with a command's last event. It copies the key hashes from before, the
+// metadata of the previous command, drops hashes older than Config.KeyWindow events, and adds the new key.
 func (s *Service) remember(key string, revision uint32, before *chiefpb.StoredMetadata) ([]byte, error) {
 	m := &chiefpb.StoredMetadata{IdempotencyKey: key}
 	for i, r := range before.GetKeyRevisions() {
@@ -104,6 +111,7 @@ func (s *Service) remember(key string, revision uint32, before *chiefpb.StoredMe
 			m.KeyHashes, m.KeyRevisions = append(m.KeyHashes, before.GetKeyHashes()[i]), append(m.KeyRevisions, r)
 		}
 	}
+
 	if key != "" {
 		m.KeyHashes, m.KeyRevisions = append(m.KeyHashes, hash(key)), append(m.KeyRevisions, revision)
 	}

@@ -33,7 +33,7 @@ func (s *Service) Subscribe(ctx context.Context, id string, from uint32) iter.Se
 	}
 }
 
-// errLeft ends a subscription when the caller has left its loop.
+// errLeft stops a subscription after the caller has broken out of its range loop. The caller never sees this error.
 var errLeft = errors.New("the caller has left the loop")
 
 // SubscribeAll is like [Service.Subscribe], but returns the revisions of all entities in the order in which they were
@@ -56,20 +56,22 @@ func (s *Service) SubscribeAll(ctx context.Context, checkpoint string) iter.Seq2
 	}
 }
 
-// subscriber is who gets the events of a subscription. The zero value is a caller in this program.
+// subscriber describes the receiver of a subscription's events. The zero value is a Go caller in this process.
 type subscriber struct {
-	id       string // for Unsubscribe, or empty
-	isRemote bool   // it is a gRPC client
+	id       string // the ID that a client can pass to Unsubscribe, or empty
+	isRemote bool   // true for a gRPC client, to which memory limits apply
 }
 
 func (s *Service) subscribe(ctx context.Context, who subscriber, r *chiefpb.SubscribeRequest, send func(*chiefpb.SubscribeResponse) error) error {
 	if err := checkID("entity", r.GetEntityId()); err != nil {
 		return err
 	}
+
 	from := eventstore.End
 	if r.FromRevision != nil {
 		from = eventstore.At(max(int64(r.GetFromRevision())-1, 0))
 	}
+
 	cfg := subscription.Config{Stream: s.stream(r.GetEntityId()), From: from}
 	return s.follow(ctx, who, cfg, func(revision *chiefpb.Revision, next eventstore.Checkpoint) error {
 		number, _ := next.Number()
@@ -88,19 +90,22 @@ func (s *Service) subscribeAll(ctx context.Context, who subscriber, r *chiefpb.S
 			return status.Errorf(codes.InvalidArgument, `the checkpoint must be "start", "end" or a checkpoint from a response, got %q`, r.GetCheckpoint())
 		}
 	}
+
 	cfg := subscription.Config{Stream: eventstore.AllStreams, From: from, Where: eventstore.StreamPrefix(s.stream(""))}
 	return s.follow(ctx, who, cfg, func(revision *chiefpb.Revision, next eventstore.Checkpoint) error {
 		return send(&chiefpb.SubscribeAllResponse{Revision: revision, Checkpoint: next.String()})
 	})
 }
 
-// addSubscription registers a subscription that Close ends.
+// addSubscription registers a subscription's cancel function, so that Close or Unsubscribe can stop the subscription.
 func (s *Service) addSubscription(id string, end *context.CancelCauseFunc) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	if s.closed {
 		return errClosed
 	}
+
 	if s.subscriptions[id] == nil {
 		s.subscriptions[id] = make(map[*context.CancelCauseFunc]bool)
 	}
@@ -116,18 +121,18 @@ func (s *Service) removeSubscription(id string, end *context.CancelCauseFunc) {
 	}
 }
 
-// subscriptionServer has the methods of the SubscriptionService.
+// subscriptionServer implements the gRPC SubscriptionService.
 type subscriptionServer struct {
 	chiefpb.UnimplementedSubscriptionServiceServer
 	service *Service
 }
 
-// Subscribe waits while a slow client does not take the responses, see slowSend.
+// Subscribe streams the revisions of one entity. It blocks while the client is too slow to accept responses.
 func (g subscriptionServer) Subscribe(r *chiefpb.SubscribeRequest, stream grpc.ServerStreamingServer[chiefpb.SubscribeResponse]) error {
 	return statusError(g.service.subscribe(stream.Context(), subscriber{isRemote: true}, r, stream.Send))
 }
 
-// SubscribeAll is like Subscribe.
+// SubscribeAll streams the revisions of all entities. It blocks while the client is too slow to accept responses.
 func (g subscriptionServer) SubscribeAll(r *chiefpb.SubscribeAllRequest, stream grpc.ServerStreamingServer[chiefpb.SubscribeAllResponse]) error {
 	return statusError(g.service.subscribeAll(stream.Context(), subscriber{isRemote: true}, r, stream.Send))
 }

@@ -15,19 +15,21 @@ import (
 	"github.com/goeventstore/eventstore/chief/internal/unary"
 )
 
-// This file has the subscriptions of Chief of State. They send only new events, and each has an id.
+// This file implements the subscription methods of Chief of State's own protocol. These subscriptions deliver only new
+// events, and each has an ID with which a client can cancel it.
 
 var (
 	errNoSubscriptions = status.Error(codes.Unimplemented, "subscriptions are disabled: set COS_SUBSCRIPTION_ENABLED or Config.Subscriptions")
 	errUnsubscribed    = errors.New("the client has unsubscribed")
 )
 
-// addSubscriptionMethods adds the four methods to the ChiefOfStateService.
+// addSubscriptionMethods adds Subscribe, SubscribeAll, Unsubscribe and UnsubscribeAll to a gRPC service description.
 func (s *Service) addSubscriptionMethods(service *grpc.ServiceDesc) {
 	service.Methods = append(service.Methods,
 		unary.Method(serviceName, "Unsubscribe", s.unsubscribe),
 		unary.Method(serviceName, "UnsubscribeAll", s.unsubscribe),
 	)
+
 	service.Streams = []grpc.StreamDesc{
 		{StreamName: "Subscribe", ServerStreams: true, Handler: func(_ any, stream grpc.ServerStream) error {
 			r := new(subscribepb.SubscribeRequest)
@@ -45,7 +47,8 @@ func (s *Service) addSubscriptionMethods(service *grpc.ServiceDesc) {
 	}
 }
 
-// serveSubscriber receives the request, and sends the revisions that follow passes on.
+// serveSubscriber handles one Subscribe or SubscribeAll call. It decodes the client's message into request, and then
+// streams the revisions that follow produces. If the client unsubscribes, the stream ends without an error.
 func (s *Service) serveSubscriber(
 	stream grpc.ServerStream, request interface{ GetSubscriptionId() string }, follow func(subscriber, func(*chiefpb.Revision) error) error,
 ) error {
@@ -56,9 +59,12 @@ func (s *Service) serveSubscriber(
 	if err := s.checkSubscriptionID(id); err != nil {
 		return err
 	}
+
 	err := follow(subscriber{id: id, isRemote: true}, func(r *chiefpb.Revision) error {
 		if r == nil {
-			_ = stream.SendHeader(nil) // says that the subscription has begun. An interceptor may have sent the headers before
+			// Sending the headers tells the client that the subscription has started. Ignore the error, because an
+			// interceptor may have sent them already.
+			_ = stream.SendHeader(nil)
 			return nil
 		}
 		return stream.SendMsg(&subscribepb.SubscribeResponse{Event: r.GetEvent(), ResultingState: r.GetState(), Meta: r.GetMeta(), SubscriptionId: id})
@@ -76,13 +82,16 @@ func (s *Service) checkSubscriptionID(id string) error {
 	return checkID("subscription", id)
 }
 
-// unsubscribe ends the subscriptions of this process that have the id. As in Chief of State, there need not be any.
+// unsubscribe cancels all subscriptions in this process that have the given ID. As in Chief of State, an unknown ID is
+// not an error.
 func (s *Service) unsubscribe(_ context.Context, r *subscribepb.UnsubscribeRequest) (*subscribepb.UnsubscribeResponse, error) {
 	if err := s.checkSubscriptionID(r.GetSubscriptionId()); err != nil {
 		return nil, err
 	}
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	for end := range s.subscriptions[r.GetSubscriptionId()] {
 		(*end)(errUnsubscribed)
 	}

@@ -40,6 +40,8 @@ func (w remoteWriter) HandleCommand(ctx context.Context, command, state *anypb.A
 	if err := w.conn.Invoke(ctx, writerService+"HandleCommand", request, &response); err != nil {
 		return nil, err
 	}
+
+	// A handler may reply with a single event instead of a list.
 	if len(response.GetEvents()) == 0 && response.GetEvent() != nil {
 		return []*anypb.Any{response.GetEvent()}, nil
 	}

@@ -39,11 +39,13 @@ func RunOn(tb testing.TB, client *eventstore.Client, cfg chief.Config) *grpc.Cli
 	if cfg.Service == "" {
 		cfg.Service = "test"
 	}
+
 	service, err := chief.New(client, cfg)
 	if err != nil {
 		tb.Fatal(err)
 	}
 	tb.Cleanup(func() { _ = service.Close() })
+
 	return Serve(tb, func(server *grpc.Server) { service.Register(server) })
 }
 
@@ -58,13 +60,15 @@ func Serve(tb testing.TB, register func(*grpc.Server)) *grpc.ClientConn {
 	tb.Helper()
 	server, listener := grpc.NewServer(), bufconn.Listen(1<<20)
 	register(server)
-	served := make(chan error, 1) // one element, so that the goroutine always ends
+	served := make(chan error, 1) // buffered, so that the goroutine can always exit
 	go func() { served <- server.Serve(listener) }()
+
 	conn, err := grpc.NewClient("passthrough:test", grpc.WithTransportCredentials(insecure.NewCredentials()),
 		grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) { return listener.DialContext(ctx) }))
 	if err != nil {
 		tb.Fatal(err)
 	}
+
 	tb.Cleanup(func() {
 		_ = conn.Close()
 		server.Stop()

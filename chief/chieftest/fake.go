@@ -40,6 +40,7 @@ func (f *Fake) Invoke(ctx context.Context, method string, args, reply any, _ ...
 	if err == nil {
 		err = f.invoke(ctx, method, args, reply)
 	}
+
 	s, ok := status.FromError(err)
 	if !ok {
 		s = status.FromContextError(err)
@@ -48,10 +49,11 @@ func (f *Fake) Invoke(ctx context.Context, method string, args, reply any, _ ...
 }
 
 func (f *Fake) invoke(ctx context.Context, method string, args, reply any) error {
-	var request chiefpb.ProcessCommandRequest // also for GetState, whose request has the same id
+	var request chiefpb.ProcessCommandRequest // also decodes a GetState request, which has the same ID field
 	if err := convert(args, &request); err != nil {
 		return err
 	}
+
 	var state proto.Message
 	var meta *chiefpb.MetaData
 	var err error
@@ -74,6 +76,7 @@ func (f *Fake) invoke(ctx context.Context, method string, args, reply any) error
 	if err != nil {
 		return err
 	}
+
 	if meta == nil {
 		meta = &chiefpb.MetaData{EntityId: request.GetEntityId(), RevisionNumber: 1}
 	}
@@ -81,10 +84,12 @@ func (f *Fake) invoke(ctx context.Context, method string, args, reply any) error
 	if err != nil {
 		return err
 	}
-	return convert(&chiefpb.ProcessCommandResponse{State: packed, Meta: meta}, reply) // that of GetState has the same fields
+	// This also works for GetState, whose response has the same fields.
+	return convert(&chiefpb.ProcessCommandResponse{State: packed, Meta: meta}, reply)
 }
 
-// convert copies a message to one with the same fields, which can have another type.
+// convert copies one protobuf message into another by encoding and decoding it. The Go types can differ, as long as
+// their fields match.
 func convert(from, to any) error {
 	codec := encoding.GetCodecV2("proto")
 	data, err := codec.Marshal(from)

@@ -27,7 +27,7 @@ type Test struct {
 	entity entity
 }
 
-// entity is an entity after an event.
+// entity is the state and metadata of the entity under test, as of its latest event.
 type entity struct {
 	state *anypb.Any
 	meta  *chiefpb.MetaData
@@ -66,6 +66,7 @@ func (t Test) GivenState(state proto.Message) Test {
 func (t Test) When(command proto.Message) Result {
 	t.tb.Helper()
 	events, err := t.writer.HandleCommand(t.tb.Context(), pack(t.tb, command), t.entity.state, t.entity.meta)
+
 	r := Result{tb: t.tb, entity: t.entity, err: err}
 	for _, event := range events {
 		if r.err == nil && !missing(event) {
@@ -76,14 +77,14 @@ func (t Test) When(command proto.Message) Result {
 	return r
 }
 
-// next returns the metadata of the next event.
+// next returns the metadata that the entity's next event would get.
 func (e entity) next() *chiefpb.MetaData {
 	return &chiefpb.MetaData{
 		EntityId: e.meta.GetEntityId(), RevisionNumber: e.meta.GetRevisionNumber() + 1, RevisionDate: timestamppb.New(time.Now()),
 	}
 }
 
-// apply returns the entity after an event.
+// apply asks the writer for the state after an event, and returns the updated entity.
 func (e entity) apply(ctx context.Context, writer chief.Writer, event *anypb.Any) (entity, error) {
 	meta := e.next()
 	state, err := writer.HandleEvent(ctx, event, e.state, meta)
@@ -93,7 +94,7 @@ func (e entity) apply(ctx context.Context, writer chief.Writer, event *anypb.Any
 	return entity{state, meta}, err
 }
 
-// missing reports whether the service ignores a message.
+// missing reports whether a message is nil or empty. The service treats both as "not set".
 func missing(m *anypb.Any) bool { return m.GetTypeUrl() == "" && len(m.GetValue()) == 0 }
 
 // Result is the outcome of a command.
@@ -126,10 +127,12 @@ func (r Result) ThenState(state proto.Message) Result {
 func (r Result) ThenError(code codes.Code, message string, details ...proto.Message) {
 	r.tb.Helper()
 	require.Error(r.tb, r.err, "expected an error, but the command produced these events: %s", text(r.events))
+
 	got, ok := status.FromError(r.err)
 	if !ok {
 		got = status.New(codes.Internal, r.err.Error())
 	}
+
 	require.Equal(r.tb, code, got.Code(), "the command failed with a different error: %v", r.err)
 	require.Contains(r.tb, got.Message(), message, "the command failed with a different error")
 	if len(details) > 0 {
@@ -153,7 +156,8 @@ func packAll(tb testing.TB, messages []proto.Message) []*anypb.Any {
 	return packed
 }
 
-// text returns messages with their types. Tests compare it, because equal messages can have different encodings.
+// text formats messages, with their types, for comparison in assertions. Comparing bytes would not work, because equal
+// messages can have different encodings.
 func text(messages []*anypb.Any) string {
 	var all strings.Builder
 	for _, m := range messages {

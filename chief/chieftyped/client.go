@@ -49,10 +49,12 @@ func (c *Client[S]) ProcessCommand(ctx context.Context, id string, command proto
 	if err != nil {
 		return none, nil, status.Errorf(codes.InvalidArgument, "encode the command: %v", err)
 	}
+
 	var response chiefpb.ProcessCommandResponse
 	if err := c.conn.Invoke(ctx, service+"ProcessCommand", &chiefpb.ProcessCommandRequest{EntityId: id, Command: packed}, &response, opts...); err != nil {
 		return none, nil, err
 	}
+
 	state, err := unpack[S]("state", response.GetState())
 	return state, response.GetMeta(), err
 }
@@ -69,6 +71,7 @@ func (c *Client[S]) GetState(ctx context.Context, id string, opts ...grpc.CallOp
 		var none S
 		return none, nil, err
 	}
+
 	state, err := unpack[S]("state", response.GetState())
 	return state, response.GetMeta(), err
 }
@@ -85,13 +88,14 @@ func empty[M proto.Message]() M {
 	return m.ProtoReflect().New().Interface().(M)
 }
 
-// unpack returns the message in packed. If there is none, or google.protobuf.Empty, it returns an empty message. what is
-// for errors.
+// unpack decodes packed into a message of type M. A missing message or google.protobuf.Empty yields an empty M. what
+// names the message in errors.
 func unpack[M proto.Message](what string, packed *anypb.Any) (M, error) {
 	m := empty[M]()
 	if packed.GetTypeUrl() == "" && len(packed.GetValue()) == 0 || packed.MessageIs((*emptypb.Empty)(nil)) {
 		return m, nil
 	}
+
 	var none M
 	if !packed.MessageIs(m) {
 		return none, status.Errorf(codes.Internal, "the %s is a %s, expected a %s", what, packed.MessageName(), m.ProtoReflect().Descriptor().FullName())

@@ -30,18 +30,21 @@ type Revision[S proto.Message] struct {
 // After UNAVAILABLE, as caused by a lost connection, Subscribe retries with backoff and resumes after the last
 // revision. It does the same while the service is too short of memory for the subscription. Any other error ends the
 // sequence, such as OUT_OF_RANGE if a restore has replaced that revision.
-// Unless the service sets chief.Config.Subscriptions, the code is UNIMPLEMENTED. Chief of State does not
-// support this method.
+//
+// Unless the service sets chief.Config.Subscriptions, the code is UNIMPLEMENTED. Chief of State does not support this
+// method.
 func (c *Client[S]) Subscribe(ctx context.Context, id string, from uint32, opts ...grpc.CallOption) iter.Seq2[Revision[S], error] {
-	opts = slices.Clone(opts) // they are used after Subscribe has returned
+	opts = slices.Clone(opts) // the iterator uses the options after Subscribe has returned
 
 	return func(yield func(Revision[S], error) bool) {
 		ctx, cancel := context.WithCancel(ctx)
-		defer cancel() // ends the call
+		defer cancel() // closes the gRPC stream
+
 		pauses := backoff.NewExponentialBackOff(
 			backoff.WithInitialInterval(100*time.Millisecond), backoff.WithMaxInterval(5*time.Second), backoff.WithMaxElapsedTime(0),
 		)
-		var last *chiefpb.Revision // each new call receives it again, to compare it
+		// Each retry requests the last delivered revision again. If it differs, a restore has replaced it.
+		var last *chiefpb.Revision
 		err := backoff.Retry(func() error {
 			stream, err := chiefpb.NewSubscriptionServiceClient(c.conn).Subscribe(ctx, &chiefpb.SubscribeRequest{EntityId: id, FromRevision: &from}, opts...)
 			for err == nil {
@@ -49,6 +52,7 @@ func (c *Client[S]) Subscribe(ctx context.Context, id string, from uint32, opts 
 				if r, err = stream.Recv(); err != nil {
 					break
 				}
+
 				next := Revision[S]{Event: r.GetRevision().GetEvent(), Meta: r.GetRevision().GetMeta()}
 				if r.GetRevision() == nil || proto.Equal(r.GetRevision(), last) {
 					continue
@@ -56,13 +60,16 @@ func (c *Client[S]) Subscribe(ctx context.Context, id string, from uint32, opts 
 				if last != nil && next.Meta.GetRevisionNumber() == from {
 					return backoff.Permanent(status.Errorf(codes.OutOfRange, "revision %d of %q was lost and replaced: subscribe from the start", from, id))
 				}
+
 				pauses.Reset()
 				last, from = proto.CloneOf(r.GetRevision()), next.Meta.GetRevisionNumber()
 				if next.State, err = unpack[S]("state", r.GetRevision().GetState()); err == nil && !yield(next, nil) {
 					return nil
 				}
 			}
-			// Without details, gRPC itself has refused a message that is too large. It would do so again.
+
+			// Retry RESOURCE_EXHAUSTED only if it has details, which means that the service is short of memory. Without
+			// details, gRPC itself has rejected an oversized message, and would do so again.
 			if s := status.Convert(err); s.Code() == codes.Unavailable || s.Code() == codes.ResourceExhausted && len(s.Details()) > 0 {
 				return err
 			}

@@ -36,10 +36,12 @@ func (w *Writer[S]) HandleCommand(ctx context.Context, command, state *anypb.Any
 	if err != nil {
 		return nil, err
 	}
+
 	events, err := w.command(ctx, decoded, before, meta)
 	if err != nil {
 		return nil, err
 	}
+
 	packed := make([]*anypb.Any, len(events))
 	for i, event := range events {
 		if packed[i], err = pack(event); err != nil {
@@ -55,10 +57,12 @@ func (w *Writer[S]) HandleEvent(ctx context.Context, event, state *anypb.Any, me
 	if err != nil {
 		return nil, err
 	}
+
 	after, err := w.event(ctx, decoded, before, meta)
 	if err != nil {
 		return nil, err
 	}
+
 	packed, err := pack(after)
 	if err != nil {
 		return nil, status.Errorf(codes.Internal, "encode the state after the event %s: %v", event.MessageName(), err)
@@ -66,7 +70,7 @@ func (w *Writer[S]) HandleEvent(ctx context.Context, event, state *anypb.Any, me
 	return packed, nil
 }
 
-// decode returns the message of a command or an event, and the state that comes with it.
+// decode unpacks a command or event, and the state that accompanies it. what names the message in errors.
 func decode[S proto.Message](what string, m, state *anypb.Any) (decoded proto.Message, before S, err error) {
 	if before, err = unpack[S]("state", state); err != nil {
 		return nil, before, err

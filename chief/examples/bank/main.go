@@ -40,7 +40,7 @@ func main() {
 	}
 }
 
-// run starts the service, and uses it like another program.
+// run starts an embedded server and the service, and then calls the service over gRPC as a separate program would.
 func run(ctx context.Context, out io.Writer, handler string) error {
 	srv, err := server.Start(server.Config{})
 	if err != nil {
@@ -67,6 +67,7 @@ func run(ctx context.Context, out io.Writer, handler string) error {
 		return err
 	}
 	defer service.Close()
+
 	grpcServer := grpc.NewServer()
 	service.Register(grpcServer)
 	listener, err := (&net.ListenConfig{}).Listen(ctx, "tcp", "127.0.0.1:0")
@@ -81,11 +82,12 @@ func run(ctx context.Context, out io.Writer, handler string) error {
 		return err
 	}
 	defer conn.Close()
+
 	visit(ctx, out, chieftyped.NewClient[*bankpb.BankAccount](conn))
 	return nil
 }
 
-// visit sends some commands, and prints the account after each one.
+// visit sends a few commands to one account, and prints the balance or the error after each.
 func visit(ctx context.Context, out io.Writer, accounts *chieftyped.Client[*bankpb.BankAccount]) {
 	for _, command := range []proto.Message{
 		&bankpb.OpenAccount{},

@@ -22,6 +22,7 @@ func useBank(ctx context.Context, client *eventstore.Client, id string) (revisio
 		return 0, err
 	}
 	defer service.Close()
+
 	grpcServer := grpc.NewServer()
 	service.Register(grpcServer)
 	listener, err := (&net.ListenConfig{}).Listen(ctx, "tcp", "127.0.0.1:0")
@@ -36,6 +37,7 @@ func useBank(ctx context.Context, client *eventstore.Client, id string) (revisio
 		return 0, err
 	}
 	defer conn.Close()
+
 	accounts := chieftyped.NewClient[*bankpb.BankAccount](conn)
 	for _, command := range []proto.Message{
 		&bankpb.OpenAccount{Owner: "Ada", Balance: 500},

@@ -44,6 +44,7 @@ func main() {
 	if url == "" {
 		log.Fatal("set DATABASE_URL to a PostgreSQL connection string, such as postgres://postgres:secret@127.0.0.1/postgres")
 	}
+
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
 	defer stop()
 	if err := run(ctx, os.Stdout, url); err != nil {
@@ -61,13 +62,14 @@ func run(ctx context.Context, out io.Writer, databaseURL string) error {
 		return err
 	}
 
-	// The events are in memory, and are lost at the end. The tables stay. So each run opens a new account.
+	// The embedded server loses its events on exit, but the tables persist. That is why each run opens a new account.
 	srv, err := server.Start(server.Config{})
 	if err != nil {
 		return err
 	}
 	defer srv.Close()
-	// The read side logs why the read handler fails.
+
+	// Show warnings, because the read side reports failures of the read handler through the client's logger.
 	warnings := slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelWarn}))
 	client, err := eventstore.Connect(ctx, srv.URL(), eventstore.WithCredentials("admin", "changeit"), eventstore.WithLogger(warnings))
 	if err != nil {
@@ -82,6 +84,7 @@ func run(ctx context.Context, out io.Writer, databaseURL string) error {
 	if err != nil {
 		return err
 	}
+
 	running, stop := context.WithCancel(ctx)
 	var group sync.WaitGroup
 	group.Go(func() { sides.Run(running) })
@@ -96,6 +99,7 @@ func run(ctx context.Context, out io.Writer, databaseURL string) error {
 	if err := waitFor(ctx, db, id, revision); err != nil {
 		return err
 	}
+
 	fmt.Fprintln(out, "bank_accounts: account, revision, owner, balance")
 	if err := printRows(ctx, out, db, "SELECT account, revision, owner, balance FROM bank_accounts ORDER BY account"); err != nil {
 		return err
@@ -104,7 +108,7 @@ func run(ctx context.Context, out io.Writer, databaseURL string) error {
 	return printRows(ctx, out, db, "SELECT account, revision, amount FROM bank_bookings ORDER BY account, revision")
 }
 
-// waitFor waits until the tables have an event of an account.
+// waitFor polls the database until the account's row has reached the given revision.
 func waitFor(ctx context.Context, db *pgxpool.Pool, id string, revision uint32) error {
 	for {
 		var found bool
@@ -122,6 +126,7 @@ func printRows(ctx context.Context, out io.Writer, db *pgxpool.Pool, query strin
 		return err
 	}
 	defer rows.Close()
+
 	for rows.Next() {
 		values, err := rows.Values()
 		if err != nil {

@@ -12,7 +12,7 @@ import (
 	"github.com/goeventstore/eventstore/chief/examples/bank/bankpb"
 )
 
-// Both tables have the revision number of the event that a row comes from. Amounts are in cents.
+// In both tables, a row records the revision of the event that produced it. Amounts are in cents.
 const createTables = `
 CREATE TABLE IF NOT EXISTS bank_accounts (
 	account  text PRIMARY KEY,
@@ -27,18 +27,20 @@ CREATE TABLE IF NOT EXISTS bank_bookings (
 	PRIMARY KEY (account, revision)
 )`
 
-// An older event does not replace the balance after a newer one.
+// saveAccount inserts or updates an account. The WHERE clause keeps a redelivered event from overwriting a newer
+// balance.
 const saveAccount = `
 INSERT INTO bank_accounts (account, revision, owner, balance) VALUES ($1, $2, $3, $4)
 ON CONFLICT (account) DO UPDATE SET revision = excluded.revision, owner = excluded.owner, balance = excluded.balance
 WHERE bank_accounts.revision < excluded.revision`
 
-// Each event adds its booking only once. If you also keep a sum of amounts, change it only when this has added a row.
+// saveBooking inserts one booking per event, and ignores duplicates. If you also maintain a running total, update it
+// only when this statement has inserted a row.
 const saveBooking = `
 INSERT INTO bank_bookings (account, revision, amount) VALUES ($1, $2, $3)
 ON CONFLICT (account, revision) DO NOTHING`
 
-// tables is the read handler.
+// tables is the read handler. It writes each event to the PostgreSQL tables.
 type tables struct{ db *pgxpool.Pool }
 
 // handle stores an event of an account. A redelivered event has no effect, even if it arrives after newer ones.
@@ -54,6 +56,7 @@ func (t tables) handle(ctx context.Context, event proto.Message, account *bankpb
 	default:
 		return fmt.Errorf("unknown event %T: add it to the read handler", event)
 	}
+
 	id, revision := meta.GetEntityId(), meta.GetRevisionNumber()
 	return pgx.BeginFunc(ctx, t.db, func(tx pgx.Tx) error {
 		if _, err := tx.Exec(ctx, saveAccount, id, revision, account.GetAccountOwner(), account.GetAccountBalance()); err != nil {

@@ -28,11 +28,12 @@ import (
 )
 
 const (
-	interval    = 5 * time.Second  // between two rounds. In this time, new read sides can enter themselves in the store
-	stepTimeout = 5 * time.Minute  // of a step, which has at most batchEvents
-	reminder    = 10 * time.Minute // between two equal messages in the log
-	patience    = time.Minute      // how far a running shard may lag before the log names it
-	mostStreams = 100_000          // in Compactor.stored
+	// interval is the pause between compaction rounds. It also gives new read sides time to register in the store.
+	interval    = 5 * time.Second
+	stepTimeout = 5 * time.Minute  // time limit for processing one batch of events
+	reminder    = 10 * time.Minute // minimum time before the same message is logged again
+	patience    = time.Minute      // a running shard that lags by more than this is logged
+	mostStreams = 100_000          // limits how many recently written streams are tracked in memory
 )
 
 // Compactor compacts the streams of one service. Only Stored and AddLimit may be called while Run is running.
@@ -40,20 +41,20 @@ type Compactor struct {
 	client  *eventstore.Client
 	service string
 	keep    int64
-	// existing says that keep applies to each stream without a limit. Otherwise such a stream keeps all events.
+	// existing applies keep to streams that have no limit of their own. If it is false, such streams keep all events.
 	existing bool
 
-	connection int64 // on which the scans have read their events
-	isLoaded   bool  // load has succeeded on this connection
-	basis      basis // for which the scans have done their work
-	events     *scan // of the entities
-	limits     *scan // of their metadata
+	connection int64 // identifies the connection over which the scans have read their events
+	isLoaded   bool  // the saved progress has been loaded since the last reconnect
+	basis      basis // the settings and read sides for which the scans' progress is valid
+	events     *scan // finds the entities' events in $all
+	limits     *scan // finds changes to the entities' stream metadata in $all
 	skipped    skipped
-	replaced   atomic.Int64 // how many $maxCount were replaced since the last message
+	replaced   atomic.Int64 // counts the streams whose $maxCount was replaced since that was last logged
 	logLimit   *throttle.Limiter
 
 	mu     sync.Mutex
-	stored map[string]int64 // the last event of each stream that this process has written since the last round
+	stored map[string]int64 // the last event number of each stream that this process wrote since the last round
 }
 
 // New returns a Compactor that keeps the last keep events of each entity, which must be at least 1.
@@ -78,10 +79,11 @@ func (c *Compactor) Run(ctx context.Context) {
 	}
 }
 
-// errOutdated ends a round whose reads may no longer be true.
+// errOutdated aborts a compaction round because what it has read may be stale. The next round tries again.
 var errOutdated = errors.New("the connection or the read sides have changed")
 
-// checkConnection returns errOutdated after a new connection, because the server may run on a backup now.
+// checkConnection returns errOutdated if the client has reconnected. The server may have been restored from a backup in
+// the meantime, which would invalidate what we have read.
 func (c *Compactor) checkConnection() error {
 	if c.client.Transport().Connection() != c.connection {
 		return errOutdated
@@ -89,16 +91,18 @@ func (c *Compactor) checkConnection() error {
 	return nil
 }
 
-// round does all that can be done now.
+// round compacts batch after batch, until it reaches the end of the log or has to wait for a read side.
 func (c *Compactor) round(ctx context.Context) error {
 	c.mu.Lock()
 	stored := c.stored
 	c.stored = make(map[string]int64)
 	c.mu.Unlock()
+
 	if c.checkConnection() != nil {
 		c.connection, c.isLoaded = c.client.Transport().Connection(), false
 		return errOutdated
 	}
+
 	defer c.events.close()
 	defer c.limits.close()
 	for {
@@ -114,13 +118,14 @@ func (c *Compactor) round(ctx context.Context) error {
 	}
 }
 
-// step handles one batch of events, and reports whether another one is ready.
+// step compacts the streams in one batch of events, and reports whether another batch is ready.
 func (c *Compactor) step(ctx context.Context) (more bool, err error) {
 	if !c.isLoaded {
 		if err := c.load(ctx); err != nil {
 			return false, err
 		}
 	}
+
 	now, err := c.readBasis(ctx)
 	if err != nil {
 		return false, err
@@ -128,11 +133,13 @@ func (c *Compactor) step(ctx context.Context) (more bool, err error) {
 	if !now.equal(c.basis) {
 		c.beginAgain(now)
 	}
+
 	if len(c.basis.Sides) > 0 {
 		if more, err := c.replaceLimits(ctx); more || err != nil {
 			return more, err
 		}
 	}
+
 	if err := c.events.fill(ctx); err != nil || len(c.events.waiting) == 0 {
 		return false, err
 	}
@@ -140,14 +147,17 @@ func (c *Compactor) step(ctx context.Context) (more bool, err error) {
 	if err != nil || handled == 0 {
 		return false, err
 	}
-	// A link is stored before the checkpoint passes its event, so the links are read after the checkpoints.
+
+	// Read the skipped events only after the checkpoints. A read side records a skipped event before it moves its
+	// checkpoint past it, so in this order we cannot miss any.
 	if err := c.readSkipped(ctx); err != nil {
 		return false, err
 	}
-	// A replay or a restart may have removed links before they were read.
+	// A replay or restart may have cleared the list of skipped events before we read it. If so, start over.
 	if now, err = c.readBasis(ctx); err != nil || !now.equal(c.basis) {
 		return err == nil, err
 	}
+
 	last := make(map[string]int64)
 	for _, e := range c.events.waiting[:handled] {
 		last[e.stream] = e.number
@@ -155,16 +165,19 @@ func (c *Compactor) step(ctx context.Context) (more bool, err error) {
 	if err := c.truncateAll(ctx, last); err != nil {
 		return false, err
 	}
+
 	more = handled == len(c.events.waiting) && c.events.hasMore
 	c.events.pass(handled)
 	return more, c.save(ctx)
 }
 
-// replaceLimits handles one batch of metadata. It does not wait for the read sides, because a $maxCount does not either.
+// replaceLimits scans one batch of stream metadata and replaces each $maxCount with a limit that compaction enforces.
+// It runs ahead of the read sides, because the server applies $maxCount without waiting for them.
 func (c *Compactor) replaceLimits(ctx context.Context) (more bool, err error) {
 	if err := c.limits.fill(ctx); err != nil || len(c.limits.waiting) == 0 {
 		return false, err
 	}
+
 	streams, hasOwnLimit := make(map[string]int64), false
 	for _, e := range c.limits.waiting {
 		if e.maxCount > 0 {
@@ -175,13 +188,16 @@ func (c *Compactor) replaceLimits(ctx context.Context) (more bool, err error) {
 	if err := c.truncateAll(ctx, streams); err != nil {
 		return false, err
 	}
-	if hasOwnLimit { // the entity may get no further event
+
+	// Rescan all events to apply the per-stream limits. An idle entity may never get another event that triggers this.
+	if hasOwnLimit {
 		c.events.moveTo(history.Point{})
 	}
 	c.limits.pass(len(c.limits.waiting))
 	if len(streams) == 0 {
 		return c.limits.hasMore, nil
 	}
+
 	if n := c.replaced.Swap(0); n > 0 {
 		c.log().LogAttrs(ctx, slog.LevelInfo, "compaction replaced $maxCount on entity streams because it ignores read sides", slog.Int64("entities", n))
 	}
@@ -193,13 +209,15 @@ func (c *Compactor) replaceLimits(ctx context.Context) (more bool, err error) {
 func (c *Compactor) Stored(stream string, number, connection int64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	last, isKnown := c.stored[stream]
 	if connection == c.client.Transport().Connection() && (isKnown || len(c.stored) < mostStreams) {
 		c.stored[stream] = max(last, number)
 	}
 }
 
-// compactStored is for a user who may not read $all. Without read sides, it is enough to know the commands of this process.
+// compactStored is the fallback for a user who may not read $all. It truncates only the streams that this process has
+// written to, which is enough as long as the service has no read sides.
 func (c *Compactor) compactStored(ctx context.Context, stored map[string]int64, denied error) error {
 	now, err := c.readBasis(ctx)
 	if err != nil {
@@ -208,22 +226,25 @@ func (c *Compactor) compactStored(ctx context.Context, stored map[string]int64, 
 	if len(now.Sides) > 0 {
 		return fmt.Errorf("the service has read sides, so connect as a user with permission to read $all: %w", denied)
 	}
+
 	c.beginAgain(now)
 	return c.truncateAll(ctx, stored)
 }
 
-// beginAgain moves the scans to the start, because events that were kept may be removable with another basis.
+// beginAgain restarts compaction from the beginning of the log after the settings or read sides have changed. Events
+// that had to be kept before may be removable now.
 func (c *Compactor) beginAgain(now basis) {
 	c.basis, c.skipped = now, newSkipped()
 	c.events.moveTo(history.Point{})
 	c.limits.moveTo(history.Point{})
 }
 
-// basis is what decides how far a stream is truncated after an event.
+// basis holds the settings and read sides that determine how far streams can be truncated. When it changes, compaction
+// rescans the log.
 type basis struct {
 	Keep     int64 `json:"keep"`
 	Existing bool  `json:"existing,omitempty"`
-	// Sides has all read sides, each with the $tb of its skipped events.
+	// Sides maps each read side to the truncation point ($tb) of the stream that lists its skipped events.
 	Sides map[string]int64 `json:"sides,omitempty"`
 }
 
@@ -231,14 +252,15 @@ func (b basis) equal(other basis) bool {
 	return b.Keep == other.Keep && b.Existing == other.Existing && maps.Equal(b.Sides, other.Sides)
 }
 
-// progress is the data of the events in the progressStream. It only saves work: without it, the scans begin at the start.
+// progress records how far compaction has scanned the log, so that it can resume after a restart. It is only an
+// optimization: without it, the scans start from the beginning.
 type progress struct {
 	basis
 	Events place `json:"events"`
 	Limits place `json:"limits"`
 }
 
-// place is a history.Point.
+// place is the JSON form of a position in $all. Its ID is a fingerprint, used to detect a restored backup.
 type place struct {
 	At eventstore.Checkpoint `json:"at"`
 	ID string                `json:"id,omitempty"`
@@ -246,12 +268,14 @@ type place struct {
 
 func (c *Compactor) progressStream() string { return c.service + "~compaction" }
 
-// load moves the scans to the stored progress, if the server has the events before it.
+// load resumes the scans from the saved progress. A scan starts from the beginning if the server has lost the history
+// that led to its saved position.
 func (c *Compactor) load(ctx context.Context) error {
 	var p progress
 	if _, err := layout.LastStored(ctx, c.client, c.progressStream(), &p); err != nil {
 		return err
 	}
+
 	for s, stored := range map[*scan]place{c.events: p.Events, c.limits: p.Limits} {
 		point := history.Parse(stored.At, stored.ID)
 		ok, err := c.isInHistory(ctx, point)
@@ -263,6 +287,7 @@ func (c *Compactor) load(ctx context.Context) error {
 		}
 		s.moveTo(point)
 	}
+
 	c.basis, c.skipped, c.isLoaded = p.basis, newSkipped(), true
 	return nil
 }
@@ -277,10 +302,10 @@ func (c *Compactor) save(ctx context.Context) error {
 	return err
 }
 
-// keptProgress is the $maxCount of the progressStream.
+// keptProgress is how many progress records the server keeps. It is the $maxCount of their stream.
 const keptProgress = 10
 
-// isInHistory returns false for a point among events that the restore of a backup has lost.
+// isInHistory reports whether a saved position is still valid. Restoring a backup can lose the events that led to it.
 func (c *Compactor) isInHistory(ctx context.Context, p history.Point) (bool, error) {
 	all := history.Stream{Client: c.client, Name: eventstore.AllStreams, Options: []eventstore.CallOption{leader}}
 	verdict, err := all.Check(ctx, p.Fingerprint)

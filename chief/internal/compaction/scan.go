@@ -17,43 +17,45 @@ import (
 const (
 	metadataPrefix = "$$"
 
-	// A batch ends after so many events, or after it was read for so long.
+	// A batch is complete when it has batchEvents events, or when reading it has taken batchTime.
 	batchEvents = 10_000
 	batchTime   = 10 * time.Second
 )
 
-// scan reads the events in $all whose streams have a prefix.
+// scan reads $all in batches, keeping only the events of streams whose names start with prefix.
 type scan struct {
 	client *eventstore.Client
 	prefix string
 
-	done    history.Point         // after the last event that was passed
-	waiting []event               // the events after it that were read
-	next    eventstore.Checkpoint // where the next read begins
-	hasMore bool                  // fill has not reached the end
+	done    history.Point         // the position after the last fully processed event
+	waiting []event               // events that have been read but not yet processed
+	next    eventstore.Checkpoint // where the next read starts
+	hasMore bool                  // the last read stopped before the end of the log
 
-	pager      paging.Pager[eventstore.Checkpoint, eventstore.Page] // nil between two rounds
-	isCautious bool                                                 // a read has lost the connection, which a large page can cause
+	pager paging.Pager[eventstore.Checkpoint, eventstore.Page] // nil between compaction rounds
+	// isCautious makes the scan read one event at a time. It is set when the connection drops during a read, because an
+	// oversized page can be the cause.
+	isCautious bool
 }
 
-// event is what a scan keeps of an event.
+// event holds the few fields of a stored event that compaction needs.
 type event struct {
 	stream   string
 	number   int64
 	created  time.Time
-	after    history.Point
-	maxCount int64 // if it is metadata
+	after    history.Point // the position in $all just after this event
+	maxCount int64         // the $maxCount that a metadata event sets, or 0
 }
 
 func (s *scan) moveTo(p history.Point) { s.done, s.next, s.waiting = p, p.Checkpoint, nil }
 
-// pass drops the first n waiting events.
+// pass marks the first n waiting events as processed and drops them.
 func (s *scan) pass(n int) {
 	s.done = s.waiting[n-1].after
 	s.waiting = slices.Clone(s.waiting[n:])
 }
 
-// fill reads events until a batch is waiting, or up to the end of the log.
+// fill reads from $all until it has a complete batch or reaches the end of the log.
 func (s *scan) fill(ctx context.Context) error {
 	if s.pager == nil {
 		opts := []eventstore.ReadOption{eventstore.StreamPrefix(s.prefix), eventstore.RawLinks(), leader}
@@ -62,6 +64,7 @@ func (s *scan) fill(ctx context.Context) error {
 		}
 		s.pager = s.client.Pager(eventstore.AllStreams, 0, opts...)
 	}
+
 	connection, began := s.client.Transport().Connection(), time.Now()
 	bound := history.Bound{Client: s.client, Options: []eventstore.ReadOption{leader}}
 	for s.hasMore = true; s.hasMore && len(s.waiting) < batchEvents && time.Since(began) < batchTime; {
@@ -73,11 +76,13 @@ func (s *scan) fill(ctx context.Context) error {
 		if err != nil {
 			return asNoAll(err)
 		}
+
 		for i := range page.Events {
 			s.add(&page.Events[i])
 		}
 		s.next, s.hasMore = page.Next, !page.End
 	}
+
 	if s.isCautious {
 		s.isCautious = false
 		s.close()
@@ -92,7 +97,7 @@ func (s *scan) add(e *eventstore.ResolvedEvent) {
 		m, _ := streammeta.Parse(o.Data)
 		kept.maxCount = m.MaxCount
 	} else if strings.HasPrefix(o.Type, "$") {
-		return // a link, or the end of a deleted stream. Read sides do not get these
+		return // read sides never get links or tombstones, so ignore them
 	}
 	s.waiting = append(s.waiting, kept)
 }
@@ -106,7 +111,7 @@ func (s *scan) close() {
 
 var errNoAll = errors.New("read $all")
 
-// asNoAll marks the error of a read of $all for which the user lacks the permission.
+// asNoAll wraps err in errNoAll if access was denied, so that callers can fall back to compacting without $all.
 func asNoAll(err error) error {
 	if errors.Is(err, eventstore.ErrAccessDenied) {
 		return fmt.Errorf("%w: %w", errNoAll, err)

@@ -16,7 +16,8 @@ import (
 	"github.com/goeventstore/eventstore/internal/app/history"
 )
 
-// agreement has the keys of the last event in layout.ControlStream that compaction needs. Package readside explains them.
+// agreement lists a service's read sides and the state of their shards. Package readside writes this record and
+// documents its fields. Only the fields that compaction needs are decoded here.
 type agreement struct {
 	Format     int `json:"format"`
 	Shards     int `json:"shards"`
@@ -48,6 +49,7 @@ func (c *Compactor) readBasis(ctx context.Context) (basis, error) {
 	if err != nil {
 		return basis{}, err
 	}
+
 	b := basis{Keep: c.keep, Existing: c.existing, Sides: make(map[string]int64)}
 	for id := range a.Sides {
 		m, err := c.client.Metadata(ctx, layout.SkippedStream(c.service, id), leader)
@@ -59,12 +61,15 @@ func (c *Compactor) readBasis(ctx context.Context) (basis, error) {
 	return b, nil
 }
 
-// countHandled returns how many of the events, from the first one on, all read sides have handled or skipped.
+// countHandled returns how many events at the start of the slice every read side has already handled or skipped.
 func (c *Compactor) countHandled(ctx context.Context, events []event) (int, error) {
-	a, err := c.readAgreement(ctx) // before the checkpoints: a restart moves the checkpoint first, and then clears its flag
+	// Read the restart flags before the checkpoints. A restart rewinds the checkpoint and then clears its flag, so in
+	// the opposite order we could miss both.
+	a, err := c.readAgreement(ctx)
 	if err != nil {
 		return 0, err
 	}
+
 	handled := len(events)
 	for _, id := range slices.Sorted(maps.Keys(a.Sides)) {
 		checkpoints := make(map[int]eventstore.Checkpoint)
@@ -77,6 +82,7 @@ func (c *Compactor) countHandled(ctx context.Context, events []event) (int, erro
 				}
 				checkpoints[shard] = at
 			}
+
 			if order, err := at.Compare(e.after.Checkpoint); err != nil || order < 0 {
 				if handled = i; i == 0 {
 					c.logWait(ctx, a, id, shard, e)
@@ -88,23 +94,25 @@ func (c *Compactor) countHandled(ctx context.Context, events []event) (int, erro
 	return handled, nil
 }
 
-// readCheckpoint returns the place after which a shard still needs its events.
+// readCheckpoint returns the position up to which a shard has processed $all. It returns the start of the log if the
+// shard is about to be restarted and so needs all events again.
 func (c *Compactor) readCheckpoint(ctx context.Context, a *agreement, id string, shard int) (eventstore.Checkpoint, error) {
 	side := a.Sides[id]
 	if side.Restarting || side.Shards[shard].Restart {
 		return eventstore.Start, nil
 	}
+
 	saved := place{At: side.From}
 	if _, err := layout.LastStored(ctx, c.client, layout.CheckpointPrefix(c.service)+layout.CheckpointName(id, a.Generation, shard), &saved); err != nil {
 		return eventstore.Start, err
 	}
 	if ok, err := c.isInHistory(ctx, history.Parse(saved.At, saved.ID)); !ok {
-		return eventstore.Start, err // the shard waits for a restart
+		return eventstore.Start, err // after a restore, the shard must be restarted and needs all events
 	}
 	return saved.At, nil
 }
 
-// logWait names a read side that has not handled the next event, unless it is likely to do so soon.
+// logWait warns that a read side is blocking compaction, unless its shard is running and only slightly behind.
 func (c *Compactor) logWait(ctx context.Context, a *agreement, id string, shard int, next event) {
 	var reason string
 	switch about := a.Sides[id].Shards[shard]; {
@@ -119,17 +127,19 @@ func (c *Compactor) logWait(ctx context.Context, a *agreement, id string, shard 
 	default:
 		reason = "the shard is failing or lagging, or no process is running the read side"
 	}
+
 	if c.logLimit.Allow("read side " + id) {
 		c.log().LogAttrs(ctx, slog.LevelWarn, "compaction is waiting for a read side; if it is no longer used, remove it with: chief readside forget",
 			slog.String("read_side", id), slog.Int("shard", shard), slog.String("reason", reason), slog.Time("oldest_event", next.created))
 	}
 }
 
-// skipped has the events that the read sides keep for a replay. Links are only added while the basis stays the same.
+// skipped caches the events that read sides have skipped. Compaction must keep these events so that they can be
+// replayed. The cache only grows, until a change of the settings or read sides resets it.
 type skipped struct {
-	numbers map[string][]int64 // by stream
-	count   int                // of the numbers
-	next    map[string]int64   // the next link of each read side
+	numbers map[string][]int64 // the skipped event numbers of each entity stream
+	count   int                // the total number of skipped events
+	next    map[string]int64   // for each read side, where to resume reading its list of skipped events
 }
 
 const mostSkipped = 100_000
@@ -138,7 +148,7 @@ func newSkipped() skipped {
 	return skipped{numbers: make(map[string][]int64), next: make(map[string]int64)}
 }
 
-// readSkipped reads the new links.
+// readSkipped adds newly skipped events to the cache. Each read side records them as links in a stream of its own.
 func (c *Compactor) readSkipped(ctx context.Context) error {
 	s := &c.skipped
 	for id := range c.basis.Sides {
@@ -152,14 +162,16 @@ func (c *Compactor) readSkipped(ctx context.Context) error {
 			if s.count == mostSkipped {
 				return fmt.Errorf("the read sides have skipped more than %d events: replay those of %q", mostSkipped, id)
 			}
+
 			text, stream, _ := strings.Cut(string(link.Original().Data), "@")
-			if number, err := strconv.ParseInt(text, 10, 64); err == nil { // otherwise no replay finds the event
+			if number, err := strconv.ParseInt(text, 10, 64); err == nil { // a malformed link cannot be replayed anyway
 				s.numbers[stream] = append(s.numbers[stream], number)
 				s.count++
 			}
 			s.next[id] = link.Original().Number + 1
 		}
 	}
+
 	if s.count > 0 && c.logLimit.Allow("skipped") {
 		c.log().LogAttrs(ctx, slog.LevelWarn, "compaction is keeping skipped events and later events of their entities until you run: chief readside replay",
 			slog.Int("entities", len(s.numbers)))

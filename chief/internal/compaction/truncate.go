@@ -15,18 +15,21 @@ import (
 )
 
 const (
-	// limitKey is the key in the metadata of a stream that takes the place of its $maxCount.
+	// limitKey is the stream metadata key that says how many events to keep. It replaces $maxCount, which the server
+	// would enforce without waiting for read sides.
 	limitKey = "chiefKeepEvents"
-	// noEvent is the last handled event of a stream whose $maxCount is only to be replaced.
+	// noEvent is passed instead of an event number to replace a stream's $maxCount without truncating the stream.
 	noEvent = -1
-	// mostWrites is how many streams are truncated at the same time.
+	// mostWrites limits how many streams are truncated concurrently.
 	mostWrites = 32
 )
 
-// truncateAll calls truncate for streams, each with its last handled event.
+// truncateAll truncates several streams concurrently. handled maps each stream to the number of the last event that all
+// read sides have handled.
 func (c *Compactor) truncateAll(ctx context.Context, handled map[string]int64) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
+
 	var writes sync.WaitGroup
 	turns := make(chan struct{}, mostWrites)
 	for stream, number := range handled {
@@ -35,16 +38,19 @@ func (c *Compactor) truncateAll(ctx context.Context, handled map[string]int64) e
 		}
 		writes.Go(func() {
 			defer func() { <-turns }()
+			// A reconnect must not cancel the other goroutines, because they may need to undo their writes.
 			if err := c.truncate(ctx, stream, number); err != nil && !errors.Is(err, errOutdated) {
-				cancel(err) // after errOutdated the others must go on, so that they can undo their writes
+				cancel(err)
 			}
 		})
 	}
+
 	writes.Wait()
 	return cmp.Or(c.checkConnection(), context.Cause(ctx))
 }
 
-// truncate hides the events of a stream that are not needed when the read sides have handled the one with this number.
+// truncate updates a stream's metadata to hide the events that are no longer needed, given that all read sides have
+// reached event number handled. It retries if someone else changes the metadata concurrently.
 func (c *Compactor) truncate(ctx context.Context, stream string, handled int64) error {
 	for c.checkConnection() == nil {
 		before, err := c.client.Metadata(ctx, stream, leader)
@@ -57,19 +63,23 @@ func (c *Compactor) truncate(ctx context.Context, stream string, handled int64) 
 		case err != nil:
 			return err
 		}
+
 		after := c.compacted(before, stream, handled)
 		if after.TruncateBefore == before.TruncateBefore && after.MaxCount == before.MaxCount || c.checkConnection() != nil {
 			break
 		}
+
 		written, err := c.client.SetMetadata(ctx, stream, before.Version, after, leader)
 		if err == nil && c.checkConnection() != nil {
-			// The client may have sent the request again, to a server that runs on a backup. There it could hide the state.
+			// Undo the truncation after a reconnect. The client may have resent it to a server that was restored from a
+			// backup. There, the stream can be shorter, and truncating it could hide the entity's current state.
 			after.TruncateBefore = before.TruncateBefore
 			_, err = c.client.SetMetadata(ctx, stream, written.Last, after, leader)
 		}
 		if err == nil && before.MaxCount > 0 {
 			c.replaced.Add(1)
 		}
+
 		if errors.Is(err, eventstore.ErrStreamDeleted) {
 			return nil
 		}
@@ -80,44 +90,49 @@ func (c *Compactor) truncate(ctx context.Context, stream string, handled int64) 
 	return c.checkConnection()
 }
 
-// compacted returns the metadata that a stream needs.
+// compacted computes a stream's new metadata, given that all read sides have reached event number handled.
 func (c *Compactor) compacted(m eventstore.StreamMetadata, stream string, handled int64) eventstore.StreamMetadata {
 	if m.MaxCount > 0 {
 		if len(c.basis.Sides) == 0 {
-			return m // the server does the work
+			return m // without read sides, the server can enforce $maxCount itself
 		}
-		// The server would remove events that a read side has not handled.
+		// Take over the limit from the server, which would remove events that a read side has not handled yet.
 		count := m.MaxCount
 		if m.MaxCount, m.Custom = 0, withLimit(m.Custom, count); !c.isOwn(count) {
 			delete(m.Custom, limitKey)
 		}
 	}
+
 	keep := c.keep
 	if text, ok := m.Custom[limitKey]; ok {
 		var err error
 		if keep, err = strconv.ParseInt(string(text), 10, 64); err != nil || keep < 1 {
-			return m // an unclear limit keeps all events
+			return m // keep all events if the limit is invalid
 		}
 	} else if !c.existing {
 		return m
 	}
+
+	// Keep the configured number of events, and everything from the first skipped event onward.
 	first := handled + 1 - keep
 	for _, skipped := range c.skipped.numbers[stream] {
-		if skipped >= m.TruncateBefore { // $all can give a new read side an event that was removed before
+		// Ignore a skipped event that is already truncated. A new read side can still receive it from $all.
+		if skipped >= m.TruncateBefore {
 			first = min(first, skipped)
 		}
 	}
-	if first == math.MaxInt32 { // the $tb of a deleted stream
+	if first == math.MaxInt32 { // this $tb value would mark the stream as deleted
 		first--
 	}
 	m.TruncateBefore = max(m.TruncateBefore, first)
 	return m
 }
 
-// isOwn reports whether a stream would have another limit without this $maxCount.
+// isOwn reports whether a stream's $maxCount must be preserved as a per-stream limit. That is unnecessary only if the
+// service-wide limit has the same value and applies to all streams.
 func (c *Compactor) isOwn(maxCount int64) bool { return !c.existing || maxCount != c.keep }
 
-// withLimit returns a copy of custom metadata that has the limitKey.
+// withLimit returns a copy of a stream's custom metadata in which the number of events to keep is set.
 func withLimit(custom map[string]json.RawMessage, keep int64) map[string]json.RawMessage {
 	next := make(map[string]json.RawMessage)
 	maps.Copy(next, custom)
@@ -131,6 +146,7 @@ func (c *Compactor) AddLimit(ctx context.Context, m *eventstore.StreamMetadata) 
 	if _, hasKey := m.Custom[limitKey]; hasKey || m.MaxCount > 0 {
 		return false
 	}
+
 	if a, err := c.readAgreement(ctx); err == nil && len(a.Sides) == 0 {
 		m.MaxCount = c.keep
 	} else {

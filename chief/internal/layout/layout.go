@@ -36,14 +36,14 @@ func EntityOf(stream string) string {
 	return id
 }
 
-// ShardOf implements readside.ShardOf.
+// ShardOf returns the shard that an entity belongs to, from 0 to shards-1. It implements readside.ShardOf.
 func ShardOf(entityID string, shards int) int {
 	var hash int32
 	for _, unit := range utf16.Encode([]rune(entityID)) {
 		hash = 31*hash + int32(unit)
 	}
 	if hash < 0 {
-		hash = -hash // The smallest number stays the same. As a uint32 it is positive too.
+		hash = -hash // MinInt32 stays negative, but the conversion to uint32 below yields its absolute value
 	}
 	return int(uint32(hash) % uint32(shards))
 }
@@ -58,6 +58,7 @@ func LastStored(ctx context.Context, c *eventstore.Client, stream string, value 
 	if err != nil {
 		return 0, err
 	}
+
 	if err := json.Unmarshal(e.Event.Data, value); err != nil {
 		return 0, fmt.Errorf("decode %d@%s: %w", e.Event.Number, stream, err)
 	}

@@ -8,7 +8,7 @@ import (
 	"google.golang.org/grpc"
 )
 
-// Method describes a method of a service. do returns an error with a gRPC status.
+// Method turns the function do into a unary gRPC method. Errors from do should carry a gRPC status.
 func Method[Q any, R any](service, name string, do func(context.Context, *Q) (R, error)) grpc.MethodDesc {
 	handle := func(ctx context.Context, in any) (any, error) {
 		out, err := do(ctx, in.(*Q)) //nolint:forcetypeassert // the function below passes a *Q
@@ -17,6 +17,7 @@ func Method[Q any, R any](service, name string, do func(context.Context, *Q) (R,
 		}
 		return out, nil
 	}
+
 	return grpc.MethodDesc{MethodName: name, Handler: func(server any, ctx context.Context, decode func(any) error, intercept grpc.UnaryServerInterceptor) (any, error) {
 		in := new(Q)
 		if err := decode(in); err != nil {

@@ -14,7 +14,7 @@ import (
 	"github.com/goeventstore/eventstore/chief/examples/bank/bankpb"
 )
 
-// Writer is the write handler in Go.
+// Writer is the bank's write handler, implemented in Go.
 var Writer = chieftyped.NewWriter(handleCommand, handleEvent)
 
 // handleCommand returns the events that result from a command, or an error to reject it.
@@ -78,7 +78,7 @@ func unknown(m proto.Message) error {
 	return status.Errorf(codes.InvalidArgument, "unknown message %s", m.ProtoReflect().Descriptor().FullName())
 }
 
-// invalid returns an error that says which field is wrong.
+// invalid returns an INVALID_ARGUMENT error whose details name the offending field.
 func invalid(field, description string) error {
 	s, err := status.New(codes.InvalidArgument, description).WithDetails(&errdetails.BadRequest{
 		FieldViolations: []*errdetails.BadRequest_FieldViolation{{Field: field, Description: description}},
