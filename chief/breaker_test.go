@@ -76,7 +76,7 @@ func TestTheCircuitBreaker(t *testing.T) {
 }
 
 // A client that gives up early does not stop the commands of others.
-func TestTheCircuitBreakerIgnoresImpatientClients(t *testing.T) {
+func TestTheCircuitBreakerIgnoresClientTimeouts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := start(t, run(t, eventstoretest.InMemory()).Client(t), chief.Config{Writer: chief.WithBreaker(watched{before: func(ctx context.Context, id string) error {
 			if id != "slow" {

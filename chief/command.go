@@ -25,7 +25,7 @@ type command struct {
 	conditions
 	propagated []string          // headers to forward to the writer, as alternating names and values
 	persisted  []*chiefpb.Header // headers to store with the events
-	states     claim             // memory reserved for the states of the current attempt
+	states     reservation       // memory reserved for the states of the current attempt
 }
 
 // processCommand applies a command to the entity's current state and stores the resulting events. If another process
@@ -37,7 +37,7 @@ func (s *Service) processCommand(ctx context.Context, r *chiefpb.ProcessCommandR
 	}
 
 	received, _ := metadata.FromIncomingContext(ctx)
-	c := &command{ProcessCommandRequest: r, states: claim{budget: &s.memory.states}}
+	c := &command{ProcessCommandRequest: r, states: reservation{budget: &s.memory.states}}
 	defer c.states.release()
 
 	var err error
@@ -52,7 +52,7 @@ func (s *Service) processCommand(ctx context.Context, r *chiefpb.ProcessCommandR
 	}
 
 	// Count the command toward the memory limit until it is answered.
-	waiting := claim{budget: &s.memory.commands}
+	waiting := reservation{budget: &s.memory.commands}
 	defer waiting.release()
 	if err := waiting.add(proto.Size(r) + headerBytes(received) + commandOverhead); err != nil {
 		return nil, err
@@ -110,7 +110,7 @@ func (s *Service) decide(ctx context.Context, t *engine.Turn[struct{}], c *comma
 		return after, nil, err
 	}
 
-	if events[len(events)-1].Metadata, err = s.remember(c.key, after.meta.GetRevisionNumber(), before.keys); err != nil {
+	if events[len(events)-1].Metadata, err = s.encodeKeys(c.key, after.meta.GetRevisionNumber(), before.keys); err != nil {
 		return after, nil, err
 	}
 	return after, events, s.limitEvents(ctx, before)
@@ -124,7 +124,7 @@ const (
 	defaultStateBytes = 3 << 20
 	// eventRoom is the extra space that an event and its metadata may use on top of the state size limit. It is a
 	// little under 1 MiB, which leaves space for the other fields of a gRPC message, such as a subscription ID.
-	eventRoom = 1000 << 10
+	eventAllowance = 1000 << 10
 )
 
 // handle runs the business rules. It asks the writer for the command's events, and then for the state after each event.
@@ -187,9 +187,9 @@ func (s *Service) checkSize(r *chiefpb.Revision, before int) error {
 			fmt.Sprintf("the new state is %d bytes, which exceeds the limit of %d: make the state smaller or raise the limit", size, s.cfg.MaxStateBytes))
 	}
 
-	limit := s.cfg.MaxStateBytes + eventRoom
+	limit := s.cfg.MaxStateBytes + eventAllowance
 	if before > limit {
-		limit = before + eventRoom
+		limit = before + eventAllowance
 	}
 	if size := proto.Size(r); size > limit {
 		return failure(codes.ResourceExhausted, ReasonNotStored, fmt.Sprintf(

@@ -46,10 +46,10 @@ func (s *Service) HTTPHandler() http.Handler {
 		} else if id, ok := entityIn(r.URL, "/v1/entities/", "/state"); ok {
 			out, err = s.stateHTTP(r, id)
 		} else {
-			err = refuse(http.StatusNotFound, codes.Unimplemented, "the path must be /v1/commands/{entityId}/process or /v1/entities/{entityId}/state")
+			err = httpErrorf(http.StatusNotFound, codes.Unimplemented, "the path must be /v1/commands/{entityId}/process or /v1/entities/{entityId}/state")
 		}
 
-		held := claim{budget: &s.memory.states}
+		held := reservation{budget: &s.memory.states}
 		defer held.release()
 		if err == nil {
 			// Only queries can fail on the memory limit. A command is already stored, so its client must get the reply.
@@ -59,7 +59,7 @@ func (s *Service) HTTPHandler() http.Handler {
 		}
 		if held.bytes > smallBytes {
 			// Keep a slow client from holding the memory forever. Not every server supports deadlines.
-			_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(max(s.cfg.Timeout, replyTime)))
+			_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(max(s.cfg.Timeout, minTransferTimeout)))
 		}
 
 		var body []byte
@@ -77,9 +77,9 @@ func (s *Service) HTTPHandler() http.Handler {
 	})
 }
 
-// replyTime is the minimum time that a slow HTTP client gets to download a large reply, or to finish uploading a
-// rejected command. A large reply counts toward the memory limit for states until it has been sent.
-const replyTime = 30 * time.Second
+// minTransferTimeout is the minimum time that a slow HTTP client gets to download a large reply, or to finish uploading
+// a rejected command. A large reply counts toward the memory limit for states until it has been sent.
+const minTransferTimeout = 30 * time.Second
 
 // result is a response of ProcessCommand or GetState.
 type result interface {
@@ -99,14 +99,14 @@ func entityIn(u *url.URL, before, after string) (id string, ok bool) {
 
 func (s *Service) stateHTTP(r *http.Request, id string) (result, error) {
 	if r.Method != http.MethodGet && r.Method != http.MethodHead {
-		return nil, refuse(http.StatusMethodNotAllowed, codes.Unimplemented, "the method must be GET, got %s", r.Method)
+		return nil, httpErrorf(http.StatusMethodNotAllowed, codes.Unimplemented, "the method must be GET, got %s", r.Method)
 	}
 	return serve(r.Context(), s, &chiefpb.GetStateRequest{EntityId: id}, s.getState)
 }
 
 func (s *Service) processHTTP(w http.ResponseWriter, r *http.Request, id string) (result, error) {
 	if r.Method != http.MethodPost {
-		return nil, refuse(http.StatusMethodNotAllowed, codes.Unimplemented, "the method must be POST, got %s", r.Method)
+		return nil, httpErrorf(http.StatusMethodNotAllowed, codes.Unimplemented, "the method must be POST, got %s", r.Method)
 	}
 
 	headers, err := headersOf(r)
@@ -141,40 +141,40 @@ func headersOf(r *http.Request) (metadata.MD, error) {
 	return headers, nil
 }
 
-// largestBody is the size limit for an HTTP request body. It fits a 4 MiB command, the gRPC limit, after base64
+// maxBodyBytes is the size limit for an HTTP request body. It fits a 4 MiB command, the gRPC limit, after base64
 // encoding.
-const largestBody = 6 << 20
+const maxBodyBytes = 6 << 20
 
 // readCommand returns the command in the body of a request. The body must arrive within Config.Timeout.
 func (s *Service) readCommand(w http.ResponseWriter, r *http.Request) (*anypb.Any, error) {
 	// Requiring JSON prevents cross-site request forgery. Browsers send this type to another site only if it allows
 	// that.
 	if kind, _, err := mime.ParseMediaType(r.Header.Get("Content-Type")); err != nil || kind != "application/json" {
-		return nil, refuse(http.StatusUnsupportedMediaType, codes.InvalidArgument, "the Content-Type header must be application/json, got %q", r.Header.Get("Content-Type"))
+		return nil, httpErrorf(http.StatusUnsupportedMediaType, codes.InvalidArgument, "the Content-Type header must be application/json, got %q", r.Header.Get("Content-Type"))
 	}
 
 	connection := http.NewResponseController(w)
 	_ = connection.SetReadDeadline(time.Now().Add(s.cfg.Timeout)) // not every server supports deadlines
-	source := &countedBody{Reader: http.MaxBytesReader(w, r.Body, largestBody), claim: claim{budget: &s.memory.commands}}
+	source := &countedBody{Reader: http.MaxBytesReader(w, r.Body, maxBodyBytes), reservation: reservation{budget: &s.memory.commands}}
 	defer source.release()
 
 	body, err := io.ReadAll(source)
-	if source.refusal != nil {
+	if source.limitErr != nil {
 		source.release()
 		// Drain the body. Otherwise, the server would close the connection and the client could miss our error.
-		_ = connection.SetReadDeadline(time.Now().Add(max(s.cfg.Timeout, replyTime)))
+		_ = connection.SetReadDeadline(time.Now().Add(max(s.cfg.Timeout, minTransferTimeout)))
 		_, _ = io.Copy(io.Discard, source.Reader)
-		return nil, source.refusal
+		return nil, source.limitErr
 	}
 	if err == nil {
 		// Clear the deadline, or it would cancel the request while the command is being processed.
 		_ = connection.SetReadDeadline(time.Time{})
 	}
 	if tooLarge := (*http.MaxBytesError)(nil); errors.As(err, &tooLarge) {
-		return nil, refuse(http.StatusRequestEntityTooLarge, codes.ResourceExhausted, "the request body exceeds the limit of %d bytes", largestBody)
+		return nil, httpErrorf(http.StatusRequestEntityTooLarge, codes.ResourceExhausted, "the request body exceeds the limit of %d bytes", maxBodyBytes)
 	}
 	if errors.Is(err, os.ErrDeadlineExceeded) {
-		return nil, refuse(http.StatusRequestTimeout, codes.DeadlineExceeded, "the request body did not arrive within %v", s.cfg.Timeout)
+		return nil, httpErrorf(http.StatusRequestTimeout, codes.DeadlineExceeded, "the request body did not arrive within %v", s.cfg.Timeout)
 	}
 
 	var in struct {
@@ -193,16 +193,16 @@ func (s *Service) readCommand(w http.ResponseWriter, r *http.Request) (*anypb.An
 // sends nothing use up the budget.
 type countedBody struct {
 	io.Reader
-	claim
-	refusal error // set when the memory budget is exhausted
+	reservation
+	limitErr error // set when the memory budget is exhausted
 }
 
 func (b *countedBody) Read(p []byte) (int, error) {
 	n, err := b.Reader.Read(p)
 	if n > 0 {
-		b.refusal = b.add(n)
+		b.limitErr = b.add(n)
 	}
-	return n, cmp.Or(b.refusal, err)
+	return n, cmp.Or(b.limitErr, err)
 }
 
 // httpStatus maps gRPC codes to HTTP statuses, as google.rpc.Code specifies. Codes that are not listed map to 500.
@@ -222,23 +222,23 @@ var httpStatus = map[codes.Code]int{
 	codes.Unauthenticated:    http.StatusUnauthorized,
 }
 
-// refusedRequest attaches an explicit HTTP status to an error. It is needed for statuses that no gRPC code maps to,
-// such as 415.
-type refusedRequest struct {
+// httpError attaches an explicit HTTP status to an error. It is needed for statuses that no gRPC code maps to, such as
+// 415.
+type httpError struct {
 	err    error
 	status int
 }
 
-func (r refusedRequest) Error() string { return r.err.Error() }
+func (r httpError) Error() string { return r.err.Error() }
 
-func refuse(number int, c codes.Code, format string, args ...any) error {
-	return refusedRequest{status.Errorf(c, format, args...), number}
+func httpErrorf(number int, c codes.Code, format string, args ...any) error {
+	return httpError{status.Errorf(c, format, args...), number}
 }
 
 func replyError(w http.ResponseWriter, err error) {
-	var refused refusedRequest
-	if errors.As(err, &refused) {
-		err = refused.err
+	var httpErr httpError
+	if errors.As(err, &httpErr) {
+		err = httpErr.err
 	}
 
 	failed := status.Convert(statusError(err))
@@ -259,7 +259,7 @@ func replyError(w http.ResponseWriter, err error) {
 	if err != nil {
 		body = []byte(`{"error":"cannot encode the error details","code":"INTERNAL"}`)
 	}
-	reply(w, cmp.Or(refused.status, httpStatus[failed.Code()], http.StatusInternalServerError), body)
+	reply(w, cmp.Or(httpErr.status, httpStatus[failed.Code()], http.StatusInternalServerError), body)
 }
 
 func reply(w http.ResponseWriter, httpStatus int, body []byte) {

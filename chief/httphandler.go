@@ -56,7 +56,7 @@ func (h *httpHandler) post(ctx context.Context, method string, in, out any) erro
 	case err != nil:
 		return err
 	case reply.StatusCode != http.StatusOK:
-		return refusal(reply)
+		return rejectionError(reply)
 	case len(reply.body) == 0:
 		return nil
 	}
@@ -117,8 +117,9 @@ func unreachable(err error) error {
 	return status.Error(codes.Unavailable, err.Error())
 }
 
-// refusals maps the HTTP statuses with which a handler can reject a request to the gRPC codes that the client receives.
-var refusals = map[int]codes.Code{
+// rejectionCodes maps the HTTP statuses with which a handler can reject a request to the gRPC codes that the client
+// receives.
+var rejectionCodes = map[int]codes.Code{
 	http.StatusBadRequest:         codes.InvalidArgument,
 	http.StatusForbidden:          codes.PermissionDenied,
 	http.StatusConflict:           codes.Aborted,
@@ -127,9 +128,9 @@ var refusals = map[int]codes.Code{
 	http.StatusServiceUnavailable: codes.Unavailable,
 }
 
-func refusal(r *httpReply) error {
+func rejectionError(r *httpReply) error {
 	text := excerpt(r.body)
-	if code, ok := refusals[r.StatusCode]; ok && text != "" {
+	if code, ok := rejectionCodes[r.StatusCode]; ok && text != "" {
 		return status.Error(code, text)
 	}
 	return status.Errorf(codes.Internal, "the handler replied %s: %s", r.Status, text)

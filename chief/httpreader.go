@@ -43,9 +43,9 @@ func HTTPReader(baseURL string, client *http.Client) (func(context.Context, *chi
 	}, err
 }
 
-// isReadRefusal reports whether an HTTP error response means that the read handler rejected the event. It returns false
-// if the response could have come from a proxy or web server instead.
-func isReadRefusal(r *httpReply) bool {
+// isReadRejection reports whether an HTTP error response means that the read handler rejected the event. It returns
+// false if the response could have come from a proxy or web server instead.
+func isReadRejection(r *httpReply) bool {
 	isPage := bytes.HasPrefix(r.body, []byte("<")) || strings.Contains(strings.ToLower(r.Header.Get("Content-Type")), "html")
 	isRedirected := r.Request != nil && r.Request.Response != nil // for example, to a login page
 	if isPage || isRedirected {
@@ -71,8 +71,8 @@ func readResult(r *httpReply) error {
 		return nil
 	case r.StatusCode == http.StatusOK && ok:
 		return errors.New("the read handler returned successful=false")
-	case isReadRefusal(r):
-		return refusal(r)
+	case isReadRejection(r):
+		return rejectionError(r)
 	default:
 		return status.Errorf(codes.Unavailable, "the reply %s neither confirms nor rejects the event: %s", r.Status, excerpt(r.body))
 	}

@@ -119,7 +119,7 @@ func TestWaitingCommandsHaveALimitInBytes(t *testing.T) {
 }
 
 // A server closes the connection if it has not read the whole body, and the client then sees only a broken pipe.
-func TestASlowClientCanFinishARefusedCommand(t *testing.T) {
+func TestASlowClientCanFinishARejectedCommand(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := held{bank{}, make(chan struct{}), make(chan struct{})}
 		es := eventstoretest.Run(t, eventstoretest.InMemory()).Client(t)

@@ -22,16 +22,16 @@ const (
 	smallBytes          = 16 << 10 // a request or subscription may always hold this many bytes of states
 
 	// These constants limit how many operations of each kind run concurrently.
-	mostArrivals = 8
-	mostReads    = 16 // reads from EventStore on behalf of requests
-	mostLists    = 4  // requests that list an entity's revisions
-	mostPages    = 2  // gRPC subscriptions that are reading past events to catch up
+	maxArrivals = 8
+	maxReads    = 16 // reads from EventStore on behalf of requests
+	maxLists    = 4  // requests that list an entity's revisions
+	maxPages    = 2  // gRPC subscriptions that are reading past events to catch up
 
 	// EventStore closes a connection that has more than 10 MiB waiting to be sent. To stay below that, a read of more
-	// than largeRead bytes lowers the number of concurrent reads to mostLargeReads, for the duration largeTime.
-	largeRead      = 512 << 10
-	largeTime      = 10 * time.Second
-	mostLargeReads = 2
+	// than largeRead bytes lowers the number of concurrent reads to maxLargeReads, for the duration largeReadPeriod.
+	largeRead       = 512 << 10
+	largeReadPeriod = 10 * time.Second
+	maxLargeReads   = 2
 )
 
 // memory holds the byte budgets and concurrency limits that bound a service's memory use.
@@ -40,7 +40,7 @@ type memory struct {
 	states      budget // states and events that a request is working on or sending over HTTP
 	subscribers budget // the revision that each gRPC subscription sent last
 
-	reads, largeReads, lists, pages gate
+	reads, largeReads, lists, pages semaphore
 	lastLarge                       atomic.Pointer[time.Time] // when the last large read happened, or nil
 }
 
@@ -50,15 +50,15 @@ func newMemory(waitingBytes int) *memory {
 		commands:    budget{what: "waiting commands", limit: int64(waitingBytes)},
 		states:      budget{what: "states of other requests", limit: others, free: smallBytes},
 		subscribers: budget{what: "events for other subscribers", limit: others, free: smallBytes},
-		reads:       make(gate, mostReads),
-		largeReads:  make(gate, mostLargeReads),
-		lists:       make(gate, mostLists),
-		pages:       make(gate, mostPages),
+		reads:       make(semaphore, maxReads),
+		largeReads:  make(semaphore, maxLargeReads),
+		lists:       make(semaphore, maxLists),
+		pages:       make(semaphore, maxPages),
 	}
 }
 
-// noteRead remembers the time of a read from EventStore if it was large, so that the following reads are throttled.
-func (m *memory) noteRead(bytes int) {
+// recordRead remembers the time of a read from EventStore if it was large, so that the following reads are throttled.
+func (m *memory) recordRead(bytes int) {
 	if bytes > largeRead {
 		now := time.Now()
 		m.lastLarge.Store(&now)
@@ -67,26 +67,26 @@ func (m *memory) noteRead(bytes int) {
 
 func (m *memory) expectsLarge() bool {
 	last := m.lastLarge.Load()
-	return last != nil && time.Since(*last) < largeTime
+	return last != nil && time.Since(*last) < largeReadPeriod
 }
 
 // read runs do, which reads from EventStore, as soon as the limit on concurrent reads allows. do must return the number
 // of bytes that it has read.
 func (m *memory) read(ctx context.Context, do func() (bytes int, err error)) error {
-	if err := m.reads.enter(ctx); err != nil {
+	if err := m.reads.acquire(ctx); err != nil {
 		return err
 	}
-	defer m.reads.leave()
+	defer m.reads.release()
 
 	if m.expectsLarge() {
-		if err := m.largeReads.enter(ctx); err != nil {
+		if err := m.largeReads.acquire(ctx); err != nil {
 			return err
 		}
-		defer m.largeReads.leave()
+		defer m.largeReads.release()
 	}
 
 	bytes, err := do()
-	m.noteRead(bytes)
+	m.recordRead(bytes)
 	return err
 }
 
@@ -98,16 +98,16 @@ type budget struct {
 	used  atomic.Int64
 }
 
-// claim tracks the bytes that one request has reserved from a shared budget. It is not safe for concurrent use, and its
-// owner must release it.
-type claim struct {
+// reservation tracks the bytes that one request has reserved from a shared budget. It is not safe for concurrent use,
+// and its owner must release it.
+type reservation struct {
 	budget *budget
 	bytes  int64
 }
 
 // add reserves more bytes, and returns an error if other requests have already used up the budget. The caller's own
 // bytes are not compared with the limit, so a request of any size can succeed. The bytes stay reserved after an error.
-func (c *claim) add(bytes int) error {
+func (c *reservation) add(bytes int) error {
 	b := c.budget
 	c.bytes += int64(bytes)
 	if others := b.used.Add(int64(bytes)) - c.bytes; others >= b.limit && c.bytes > b.free {
@@ -117,16 +117,16 @@ func (c *claim) add(bytes int) error {
 	return nil
 }
 
-func (c *claim) release() {
+func (c *reservation) release() {
 	c.budget.used.Add(-c.bytes)
 	c.bytes = 0
 }
 
-// gate is a counting semaphore. Each holder puts one element into the channel, whose capacity is the limit. The channel
-// is never closed.
-type gate chan struct{}
+// semaphore limits how many goroutines can do something at once. Each holder puts one element into the channel, whose
+// capacity is the limit. The channel is never closed.
+type semaphore chan struct{}
 
-func (g gate) enter(ctx context.Context) error {
+func (g semaphore) acquire(ctx context.Context) error {
 	select {
 	case g <- struct{}{}:
 		return nil
@@ -135,7 +135,7 @@ func (g gate) enter(ctx context.Context) error {
 	}
 }
 
-func (g gate) leave() { <-g }
+func (g semaphore) release() { <-g }
 
 // ServerOptions returns options for [grpc.NewServer] that bound the memory used by incoming requests. They are needed
 // because gRPC receives a request in full before the service can count or reject it. With these options, the server
@@ -143,7 +143,7 @@ func (g gate) leave() { <-g }
 // server, except for health checks and client-streaming methods.
 func (s *Service) ServerOptions() []grpc.ServerOption {
 	return []grpc.ServerOption{
-		grpc.StatsHandler(arrivals{make(gate, mostArrivals), s.cfg.Timeout}),
+		grpc.StatsHandler(arrivals{make(semaphore, maxArrivals), s.cfg.Timeout}),
 		grpc.StaticStreamWindowSize(64 << 10),
 		grpc.StaticConnWindowSize(16 << 20), // gRPC buffers no data for this window, so it can be large
 	}
@@ -152,13 +152,13 @@ func (s *Service) ServerOptions() []grpc.ServerOption {
 // arrivals limits how many gRPC requests can receive their message at the same time. It is a stats.Handler because no
 // other hook can delay a request before its message is received.
 type arrivals struct {
-	gate     gate
-	patience time.Duration // frees the slot of a client that is slow to send its message, so that others can proceed
+	slots   semaphore
+	timeout time.Duration // frees the slot of a client that is slow to send its message, so that others can proceed
 }
 
 // arrival is stored in a gRPC request's context, under a nil *arrival as the key. Its function frees the request's
 // semaphore slot, and is nil if the request never got a slot.
-type arrival struct{ leave func() }
+type arrival struct{ release func() }
 
 func (arrivals) TagRPC(ctx context.Context, info *stats.RPCTagInfo) context.Context {
 	if strings.HasPrefix(info.FullMethodName, "/grpc.health.") {
@@ -175,14 +175,14 @@ func (a arrivals) HandleRPC(ctx context.Context, event stats.RPCStats) {
 
 	switch event := event.(type) {
 	case *stats.Begin:
-		if !event.IsClientStream && a.gate.enter(ctx) == nil {
-			leave := sync.OnceFunc(a.gate.leave)
-			late := time.AfterFunc(a.patience, leave)
-			request.leave = func() { late.Stop(); leave() }
+		if !event.IsClientStream && a.slots.acquire(ctx) == nil {
+			release := sync.OnceFunc(a.slots.release)
+			timer := time.AfterFunc(a.timeout, release)
+			request.release = func() { timer.Stop(); release() }
 		}
 	case *stats.InPayload, *stats.End:
-		if request.leave != nil {
-			request.leave()
+		if request.release != nil {
+			request.release()
 		}
 	}
 }

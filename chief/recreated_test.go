@@ -50,7 +50,7 @@ func TestDeletedEntitiesHoldUpNoQueryWhileTheLeaderAnswersNoWrites(t *testing.T)
 		srv := eventstoretest.Run(t, eventstoretest.InMemory())
 		n := start(t, srv.Client(t), chief.Config{})
 		n.ok("open", "1")
-		const deleted = 40 // more than any gate lets in
+		const deleted = 40 // more than any semaphore lets in
 		for i := range deleted {
 			slowleader.Deleted(t, srv.Client(t), "bank-"+strconv.Itoa(i))
 		}

@@ -27,7 +27,7 @@ func (echo) HandleEvent(_ context.Context, event, _ *anypb.Any, _ *chiefpb.MetaD
 // After the largest revision number, the next one would be 0, and the entity would seem to be new.
 func TestTheLargestRevision(t *testing.T) {
 	s := &Service{cfg: Config{Writer: echo{}, MaxStateBytes: defaultStateBytes}}
-	c := &command{ProcessCommandRequest: &chiefpb.ProcessCommandRequest{Command: &anypb.Any{TypeUrl: "a"}}, states: claim{budget: &newMemory(0).states}}
+	c := &command{ProcessCommandRequest: &chiefpb.ProcessCommandRequest{Command: &anypb.Any{TypeUrl: "a"}}, states: reservation{budget: &newMemory(0).states}}
 	last, _, err := s.handle(t.Context(), entity{last: math.MaxUint32 - 2}, c)
 	require.NoError(t, err)
 	require.Equal(t, uint32(math.MaxUint32), last.meta.GetRevisionNumber())

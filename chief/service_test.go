@@ -175,7 +175,7 @@ func TestRequestsThatAreNotValid(t *testing.T) {
 	}
 }
 
-// An interceptor sees the names of the original methods, and can refuse requests.
+// An interceptor sees the names of the original methods, and can reject requests.
 func TestInterceptors(t *testing.T) {
 	service, err := chief.New(run(t).Client(t), chief.Config{Service: "bank", Writer: bank{}})
 	require.NoError(t, err)

@@ -23,18 +23,19 @@ func (s *Service) Subscribe(ctx context.Context, id string, from uint32) iter.Se
 	return func(yield func(*chiefpb.Revision, error) bool) {
 		err := s.subscribe(ctx, subscriber{}, &chiefpb.SubscribeRequest{EntityId: id, FromRevision: &from}, func(r *chiefpb.SubscribeResponse) error {
 			if r.GetRevision() != nil && !yield(r.GetRevision(), nil) {
-				return errLeft
+				return errLoopExited
 			}
 			return nil
 		})
-		if !errors.Is(err, errLeft) {
+		if !errors.Is(err, errLoopExited) {
 			yield(nil, err)
 		}
 	}
 }
 
-// errLeft stops a subscription after the caller has broken out of its range loop. The caller never sees this error.
-var errLeft = errors.New("the caller has left the loop")
+// errLoopExited stops a subscription after the caller has broken out of its range loop. The caller never sees this
+// error.
+var errLoopExited = errors.New("the caller has left the loop")
 
 // SubscribeAll is like [Service.Subscribe], but returns the revisions of all entities in the order in which they were
 // stored. Each comes with a checkpoint that you can pass to a later call to resume after it. In the first call, pass
@@ -46,11 +47,11 @@ func (s *Service) SubscribeAll(ctx context.Context, checkpoint string) iter.Seq2
 	return func(yield func(*chiefpb.SubscribeAllResponse, error) bool) {
 		err := s.subscribeAll(ctx, subscriber{}, &chiefpb.SubscribeAllRequest{Checkpoint: checkpoint}, func(r *chiefpb.SubscribeAllResponse) error {
 			if r.GetRevision() != nil && !yield(r, nil) {
-				return errLeft
+				return errLoopExited
 			}
 			return nil
 		})
-		if !errors.Is(err, errLeft) {
+		if !errors.Is(err, errLoopExited) {
 			yield(nil, err)
 		}
 	}
@@ -98,7 +99,7 @@ func (s *Service) subscribeAll(ctx context.Context, who subscriber, r *chiefpb.S
 }
 
 // addSubscription registers a subscription's cancel function, so that Close or Unsubscribe can stop the subscription.
-func (s *Service) addSubscription(id string, end *context.CancelCauseFunc) error {
+func (s *Service) addSubscription(id string, cancel *context.CancelCauseFunc) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
@@ -109,14 +110,14 @@ func (s *Service) addSubscription(id string, end *context.CancelCauseFunc) error
 	if s.subscriptions[id] == nil {
 		s.subscriptions[id] = make(map[*context.CancelCauseFunc]bool)
 	}
-	s.subscriptions[id][end] = true
+	s.subscriptions[id][cancel] = true
 	return nil
 }
 
-func (s *Service) removeSubscription(id string, end *context.CancelCauseFunc) {
+func (s *Service) removeSubscription(id string, cancel *context.CancelCauseFunc) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if delete(s.subscriptions[id], end); len(s.subscriptions[id]) == 0 {
+	if delete(s.subscriptions[id], cancel); len(s.subscriptions[id]) == 0 {
 		delete(s.subscriptions, id)
 	}
 }

@@ -92,8 +92,8 @@ func (s *Service) unsubscribe(_ context.Context, r *subscribepb.UnsubscribeReque
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	for end := range s.subscriptions[r.GetSubscriptionId()] {
-		(*end)(errUnsubscribed)
+	for cancel := range s.subscriptions[r.GetSubscriptionId()] {
+		(*cancel)(errUnsubscribed)
 	}
 	return &subscribepb.UnsubscribeResponse{SubscriptionId: r.GetSubscriptionId()}, nil
 }

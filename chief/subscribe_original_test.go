@@ -58,7 +58,7 @@ func TestTheSubscriptionsOfChiefOfState(t *testing.T) {
 	require.ErrorIs(t, err, io.EOF)
 }
 
-func TestSubscriptionsOfChiefOfStateThatAreRefused(t *testing.T) {
+func TestSubscriptionsOfChiefOfStateThatAreRejected(t *testing.T) {
 	for enabled, code := range map[bool]codes.Code{true: codes.InvalidArgument, false: codes.Unimplemented} {
 		n := start(t, run(t).Client(t), chief.Config{Subscriptions: enabled})
 		single, err := n.Subscribe(t.Context(), new(cospb.SubscribeRequest))

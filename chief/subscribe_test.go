@@ -138,7 +138,7 @@ func testSubscribeAll(t *testing.T, srv *eventstoretest.Server) {
 	}
 }
 
-func TestSubscriptionsThatAreSwitchedOff(t *testing.T) {
+func TestSubscriptionsThatAreDisabled(t *testing.T) {
 	n := start(t, run(t).Client(t), chief.Config{})
 	stream, err := n.subscriptions.SubscribeAll(t.Context(), &chiefpb.SubscribeAllRequest{})
 	require.NoError(t, err)
@@ -181,7 +181,7 @@ func TestSubscriptionsThatAreNotValid(t *testing.T) {
 }
 
 // The user of the service needs permissions for $all only for subscriptions to all entities.
-func TestASubscriptionWithoutRights(t *testing.T) {
+func TestASubscriptionWithoutPermission(t *testing.T) {
 	anonymous, err := eventstore.Connect(t.Context(), strings.Replace(run(t).URL(), "admin:changeit@", "", 1))
 	require.NoError(t, err)
 	defer func() { require.NoError(t, anonymous.Close()) }()

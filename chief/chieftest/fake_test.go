@@ -23,7 +23,7 @@ import (
 // A Fake serves the typed client, and clients in generated code.
 func TestFake(t *testing.T) {
 	var key []string
-	refusal, err := status.New(codes.FailedPrecondition, "refused").WithDetails(&errdetails.ErrorInfo{Reason: "SMALL"})
+	rejection, err := status.New(codes.FailedPrecondition, "refused").WithDetails(&errdetails.ErrorInfo{Reason: "SMALL"})
 	require.NoError(t, err)
 	fake := &chieftest.Fake{
 		ProcessCommand: func(ctx context.Context, id string, command proto.Message) (proto.Message, *chiefpb.MetaData, error) {
@@ -37,7 +37,7 @@ func TestFake(t *testing.T) {
 			case *bankpb.GetAccount:
 				return nil, nil, nil
 			}
-			return nil, nil, refusal.Err()
+			return nil, nil, rejection.Err()
 		},
 		GetState: func(_ context.Context, id string) (proto.Message, *chiefpb.MetaData, error) {
 			switch id {

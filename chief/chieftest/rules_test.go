@@ -23,10 +23,10 @@ import (
 	"github.com/goeventstore/eventstore/chief/examples/bank/bankpb"
 )
 
-// odd is a writer that does everything that the service has to deal with. It notes its calls.
+// odd is a writer that does everything that the service has to deal with. It records its calls.
 type odd struct{ calls []string }
 
-func (o *odd) note(method string, m, state *anypb.Any, meta *chiefpb.MetaData) string {
+func (o *odd) record(method string, m, state *anypb.Any, meta *chiefpb.MetaData) string {
 	var text wrapperspb.StringValue
 	_ = m.UnmarshalTo(&text)
 	o.calls = append(o.calls, fmt.Sprintf("%s %q %s %s revision %d dated %t", method, text.GetValue(), state.MessageName(),
@@ -35,7 +35,7 @@ func (o *odd) note(method string, m, state *anypb.Any, meta *chiefpb.MetaData) s
 }
 
 func (o *odd) HandleCommand(_ context.Context, command, state *anypb.Any, meta *chiefpb.MetaData) ([]*anypb.Any, error) {
-	switch o.note("command", command, state, meta) {
+	switch o.record("command", command, state, meta) {
 	case "no event":
 		return nil, nil
 	case "two events":
@@ -49,7 +49,7 @@ func (o *odd) HandleCommand(_ context.Context, command, state *anypb.Any, meta *
 }
 
 func (o *odd) HandleEvent(_ context.Context, event, state *anypb.Any, meta *chiefpb.MetaData) (*anypb.Any, error) {
-	switch o.note("event", event, state, meta) {
+	switch o.record("event", event, state, meta) {
 	case "no state":
 		return nil, nil
 	case "an event that is refused":
@@ -107,14 +107,14 @@ func (f *failing) Errorf(format string, args ...any) { f.message += fmt.Sprintf(
 func (f *failing) FailNow()                          { runtime.Goexit() }
 
 func TestWrongExpectationsFail(t *testing.T) {
-	refusal, err := status.New(codes.FailedPrecondition, "refused").WithDetails(&errdetails.ErrorInfo{Reason: "SMALL"})
+	rejection, err := status.New(codes.FailedPrecondition, "refused").WithDetails(&errdetails.ErrorInfo{Reason: "SMALL"})
 	require.NoError(t, err)
 	refusing := chieftyped.NewWriter(
 		func(context.Context, proto.Message, *bankpb.BankAccount, *chiefpb.MetaData) ([]proto.Message, error) {
-			return nil, refusal.Err()
+			return nil, rejection.Err()
 		},
 		func(context.Context, proto.Message, *bankpb.BankAccount, *chiefpb.MetaData) (*bankpb.BankAccount, error) {
-			return nil, refusal.Err()
+			return nil, rejection.Err()
 		},
 	)
 	chieftest.For(t, refusing, "7").When(&bankpb.GetAccount{}).ThenError(codes.FailedPrecondition, "refuse", &errdetails.ErrorInfo{Reason: "SMALL"})

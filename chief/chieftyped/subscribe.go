@@ -40,7 +40,7 @@ func (c *Client[S]) Subscribe(ctx context.Context, id string, from uint32, opts 
 		ctx, cancel := context.WithCancel(ctx)
 		defer cancel() // closes the gRPC stream
 
-		pauses := backoff.NewExponentialBackOff(
+		retry := backoff.NewExponentialBackOff(
 			backoff.WithInitialInterval(100*time.Millisecond), backoff.WithMaxInterval(5*time.Second), backoff.WithMaxElapsedTime(0),
 		)
 		// Each retry requests the last delivered revision again. If it differs, a restore has replaced it.
@@ -61,7 +61,7 @@ func (c *Client[S]) Subscribe(ctx context.Context, id string, from uint32, opts 
 					return backoff.Permanent(status.Errorf(codes.OutOfRange, "revision %d of %q was lost and replaced: subscribe from the start", from, id))
 				}
 
-				pauses.Reset()
+				retry.Reset()
 				last, from = proto.CloneOf(r.GetRevision()), next.Meta.GetRevisionNumber()
 				if next.State, err = unpack[S]("state", r.GetRevision().GetState()); err == nil && !yield(next, nil) {
 					return nil
@@ -74,7 +74,7 @@ func (c *Client[S]) Subscribe(ctx context.Context, id string, from uint32, opts 
 				return err
 			}
 			return backoff.Permanent(err)
-		}, backoff.WithContext(pauses, ctx))
+		}, backoff.WithContext(retry, ctx))
 		if err != nil {
 			yield(Revision[S]{}, err)
 		}

@@ -83,12 +83,12 @@ func run(ctx context.Context, out io.Writer, handler string) error {
 	}
 	defer conn.Close()
 
-	visit(ctx, out, chieftyped.NewClient[*bankpb.BankAccount](conn))
+	sendCommands(ctx, out, chieftyped.NewClient[*bankpb.BankAccount](conn))
 	return nil
 }
 
-// visit sends a few commands to one account, and prints the balance or the error after each.
-func visit(ctx context.Context, out io.Writer, accounts *chieftyped.Client[*bankpb.BankAccount]) {
+// sendCommands sends a few commands to one account, and prints the balance or the error after each.
+func sendCommands(ctx context.Context, out io.Writer, accounts *chieftyped.Client[*bankpb.BankAccount]) {
 	for _, command := range []proto.Message{
 		&bankpb.OpenAccount{},
 		&bankpb.OpenAccount{Owner: "Ada", Balance: 500},

@@ -29,11 +29,11 @@ import (
 
 const (
 	// interval is the pause between compaction rounds. It also gives new read sides time to register in the store.
-	interval    = 5 * time.Second
-	stepTimeout = 5 * time.Minute  // time limit for processing one batch of events
-	reminder    = 10 * time.Minute // minimum time before the same message is logged again
-	patience    = time.Minute      // a running shard that lags by more than this is logged
-	mostStreams = 100_000          // limits how many recently written streams are tracked in memory
+	interval            = 5 * time.Second
+	stepTimeout         = 5 * time.Minute  // time limit for processing one batch of events
+	logInterval         = 10 * time.Minute // minimum time before the same message is logged again
+	lagWarningThreshold = time.Minute      // a running shard that lags by more than this is logged
+	maxStreams          = 100_000          // limits how many recently written streams are tracked in memory
 )
 
 // Compactor compacts the streams of one service. Only Stored and AddLimit may be called while Run is running.
@@ -62,7 +62,7 @@ func New(client *eventstore.Client, service string, keep int64, existing bool) *
 	return &Compactor{
 		client: client, service: service, keep: keep, existing: existing, connection: client.Transport().Connection(),
 		events: &scan{client: client, prefix: service + "-"}, limits: &scan{client: client, prefix: metadataPrefix + service + "-"},
-		logLimit: throttle.NewLimiter(1, reminder), stored: make(map[string]int64),
+		logLimit: throttle.NewLimiter(1, logInterval), stored: make(map[string]int64),
 	}
 }
 
@@ -108,7 +108,7 @@ func (c *Compactor) round(ctx context.Context) error {
 	for {
 		limited, cancel := context.WithTimeout(ctx, stepTimeout)
 		more, err := c.step(limited)
-		if errors.Is(err, errNoAll) {
+		if errors.Is(err, errAllDenied) {
 			err = c.compactStored(limited, stored, err)
 		}
 		cancel()
@@ -131,7 +131,7 @@ func (c *Compactor) step(ctx context.Context) (more bool, err error) {
 		return false, err
 	}
 	if !now.equal(c.basis) {
-		c.beginAgain(now)
+		c.rescan(now)
 	}
 
 	if len(c.basis.Sides) > 0 {
@@ -167,7 +167,7 @@ func (c *Compactor) step(ctx context.Context) (more bool, err error) {
 	}
 
 	more = handled == len(c.events.waiting) && c.events.hasMore
-	c.events.pass(handled)
+	c.events.advance(handled)
 	return more, c.save(ctx)
 }
 
@@ -178,11 +178,11 @@ func (c *Compactor) replaceLimits(ctx context.Context) (more bool, err error) {
 		return false, err
 	}
 
-	streams, hasOwnLimit := make(map[string]int64), false
+	streams, hasPerStreamLimit := make(map[string]int64), false
 	for _, e := range c.limits.waiting {
 		if e.maxCount > 0 {
 			streams[e.stream[len(metadataPrefix):]] = noEvent
-			hasOwnLimit = hasOwnLimit || c.isOwn(e.maxCount)
+			hasPerStreamLimit = hasPerStreamLimit || c.isPerStreamLimit(e.maxCount)
 		}
 	}
 	if err := c.truncateAll(ctx, streams); err != nil {
@@ -190,10 +190,10 @@ func (c *Compactor) replaceLimits(ctx context.Context) (more bool, err error) {
 	}
 
 	// Rescan all events to apply the per-stream limits. An idle entity may never get another event that triggers this.
-	if hasOwnLimit {
+	if hasPerStreamLimit {
 		c.events.moveTo(history.Point{})
 	}
-	c.limits.pass(len(c.limits.waiting))
+	c.limits.advance(len(c.limits.waiting))
 	if len(streams) == 0 {
 		return c.limits.hasMore, nil
 	}
@@ -211,7 +211,7 @@ func (c *Compactor) Stored(stream string, number, connection int64) {
 	defer c.mu.Unlock()
 
 	last, isKnown := c.stored[stream]
-	if connection == c.client.Transport().Connection() && (isKnown || len(c.stored) < mostStreams) {
+	if connection == c.client.Transport().Connection() && (isKnown || len(c.stored) < maxStreams) {
 		c.stored[stream] = max(last, number)
 	}
 }
@@ -227,13 +227,13 @@ func (c *Compactor) compactStored(ctx context.Context, stored map[string]int64, 
 		return fmt.Errorf("the service has read sides, so connect as a user with permission to read $all: %w", denied)
 	}
 
-	c.beginAgain(now)
+	c.rescan(now)
 	return c.truncateAll(ctx, stored)
 }
 
-// beginAgain restarts compaction from the beginning of the log after the settings or read sides have changed. Events
-// that had to be kept before may be removable now.
-func (c *Compactor) beginAgain(now basis) {
+// rescan restarts compaction from the beginning of the log after the settings or read sides have changed. Events that
+// had to be kept before may be removable now.
+func (c *Compactor) rescan(now basis) {
 	c.basis, c.skipped = now, newSkipped()
 	c.events.moveTo(history.Point{})
 	c.limits.moveTo(history.Point{})
@@ -256,12 +256,12 @@ func (b basis) equal(other basis) bool {
 // optimization: without it, the scans start from the beginning.
 type progress struct {
 	basis
-	Events place `json:"events"`
-	Limits place `json:"limits"`
+	Events position `json:"events"`
+	Limits position `json:"limits"`
 }
 
-// place is the JSON form of a position in $all. Its ID is a fingerprint, used to detect a restored backup.
-type place struct {
+// position is the JSON form of a position in $all. Its ID is a fingerprint, used to detect a restored backup.
+type position struct {
 	At eventstore.Checkpoint `json:"at"`
 	ID string                `json:"id,omitempty"`
 }
@@ -276,7 +276,7 @@ func (c *Compactor) load(ctx context.Context) error {
 		return err
 	}
 
-	for s, stored := range map[*scan]place{c.events: p.Events, c.limits: p.Limits} {
+	for s, stored := range map[*scan]position{c.events: p.Events, c.limits: p.Limits} {
 		point := history.Parse(stored.At, stored.ID)
 		ok, err := c.isInHistory(ctx, point)
 		if err != nil {
@@ -294,7 +294,7 @@ func (c *Compactor) load(ctx context.Context) error {
 
 func (c *Compactor) save(ctx context.Context) error {
 	events, limits := c.events.done, c.limits.done
-	p := progress{c.basis, place{events.Checkpoint, events.ID()}, place{limits.Checkpoint, limits.ID()}}
+	p := progress{c.basis, position{events.Checkpoint, events.ID()}, position{limits.Checkpoint, limits.ID()}}
 	written, err := c.client.AppendOne(ctx, c.progressStream(), eventstore.Any, eventstore.JSONEvent("compaction", p))
 	if err == nil && written.Last%keptProgress == 0 {
 		bookkeeping.Limit(ctx, c.client, c.progressStream(), keptProgress, leader)
@@ -308,11 +308,11 @@ const keptProgress = 10
 // isInHistory reports whether a saved position is still valid. Restoring a backup can lose the events that led to it.
 func (c *Compactor) isInHistory(ctx context.Context, p history.Point) (bool, error) {
 	all := history.Stream{Client: c.client, Name: eventstore.AllStreams, Options: []eventstore.CallOption{leader}}
-	verdict, err := all.Check(ctx, p.Fingerprint)
-	if verdict == history.Unknown {
-		return false, asNoAll(err)
+	result, err := all.Check(ctx, p.Fingerprint)
+	if result == history.Unknown {
+		return false, asAllDenied(err)
 	}
-	return verdict.Holds(), nil
+	return result.Holds(), nil
 }
 
 var leader = eventstore.RequireLeader(true)

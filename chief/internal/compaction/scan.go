@@ -35,7 +35,7 @@ type scan struct {
 	pager paging.Pager[eventstore.Checkpoint, eventstore.Page] // nil between compaction rounds
 	// isCautious makes the scan read one event at a time. It is set when the connection drops during a read, because an
 	// oversized page can be the cause.
-	isCautious bool
+	readsSingly bool
 }
 
 // event holds the few fields of a stored event that compaction needs.
@@ -49,8 +49,8 @@ type event struct {
 
 func (s *scan) moveTo(p history.Point) { s.done, s.next, s.waiting = p, p.Checkpoint, nil }
 
-// pass marks the first n waiting events as processed and drops them.
-func (s *scan) pass(n int) {
+// advance marks the first n waiting events as processed and drops them.
+func (s *scan) advance(n int) {
 	s.done = s.waiting[n-1].after
 	s.waiting = slices.Clone(s.waiting[n:])
 }
@@ -59,22 +59,22 @@ func (s *scan) pass(n int) {
 func (s *scan) fill(ctx context.Context) error {
 	if s.pager == nil {
 		opts := []eventstore.ReadOption{eventstore.StreamPrefix(s.prefix), eventstore.RawLinks(), leader}
-		if s.isCautious {
+		if s.readsSingly {
 			opts = append(opts, eventstore.PageSize(1))
 		}
 		s.pager = s.client.Pager(eventstore.AllStreams, 0, opts...)
 	}
 
-	connection, began := s.client.Transport().Connection(), time.Now()
+	connection, start := s.client.Transport().Connection(), time.Now()
 	bound := history.Bound{Client: s.client, Options: []eventstore.ReadOption{leader}}
-	for s.hasMore = true; s.hasMore && len(s.waiting) < batchEvents && time.Since(began) < batchTime; {
+	for s.hasMore = true; s.hasMore && len(s.waiting) < batchEvents && time.Since(start) < batchTime; {
 		page, err := bound.Read(ctx, s.pager, s.next)
 		if s.client.Transport().Connection() != connection {
-			s.isCautious = true
+			s.readsSingly = true
 			return errOutdated
 		}
 		if err != nil {
-			return asNoAll(err)
+			return asAllDenied(err)
 		}
 
 		for i := range page.Events {
@@ -83,8 +83,8 @@ func (s *scan) fill(ctx context.Context) error {
 		s.next, s.hasMore = page.Next, !page.End
 	}
 
-	if s.isCautious {
-		s.isCautious = false
+	if s.readsSingly {
+		s.readsSingly = false
 		s.close()
 	}
 	return nil
@@ -109,12 +109,12 @@ func (s *scan) close() {
 	}
 }
 
-var errNoAll = errors.New("read $all")
+var errAllDenied = errors.New("read $all")
 
-// asNoAll wraps err in errNoAll if access was denied, so that callers can fall back to compacting without $all.
-func asNoAll(err error) error {
+// asAllDenied wraps err in errAllDenied if access was denied, so that callers can fall back to compacting without $all.
+func asAllDenied(err error) error {
 	if errors.Is(err, eventstore.ErrAccessDenied) {
-		return fmt.Errorf("%w: %w", errNoAll, err)
+		return fmt.Errorf("%w: %w", errAllDenied, err)
 	}
 	return err
 }

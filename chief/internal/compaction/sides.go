@@ -102,7 +102,7 @@ func (c *Compactor) readCheckpoint(ctx context.Context, a *agreement, id string,
 		return eventstore.Start, nil
 	}
 
-	saved := place{At: side.From}
+	saved := position{At: side.From}
 	if _, err := layout.LastStored(ctx, c.client, layout.CheckpointPrefix(c.service)+layout.CheckpointName(id, a.Generation, shard), &saved); err != nil {
 		return eventstore.Start, err
 	}
@@ -120,7 +120,7 @@ func (c *Compactor) logWait(ctx context.Context, a *agreement, id string, shard 
 		reason = "the shard is paused"
 	case about.Stopped:
 		reason = "the shard is stopped"
-	case time.Since(next.created) < patience:
+	case time.Since(next.created) < lagWarningThreshold:
 		return
 	case a.Sides[id].Restarting:
 		reason = "a restart was interrupted: run it again"
@@ -142,7 +142,7 @@ type skipped struct {
 	next    map[string]int64   // for each read side, where to resume reading its list of skipped events
 }
 
-const mostSkipped = 100_000
+const maxSkipped = 100_000
 
 func newSkipped() skipped {
 	return skipped{numbers: make(map[string][]int64), next: make(map[string]int64)}
@@ -159,8 +159,8 @@ func (c *Compactor) readSkipped(ctx context.Context) error {
 			if err != nil {
 				return err
 			}
-			if s.count == mostSkipped {
-				return fmt.Errorf("the read sides have skipped more than %d events: replay those of %q", mostSkipped, id)
+			if s.count == maxSkipped {
+				return fmt.Errorf("the read sides have skipped more than %d events: replay those of %q", maxSkipped, id)
 			}
 
 			text, stream, _ := strings.Cut(string(link.Original().Data), "@")

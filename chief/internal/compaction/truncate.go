@@ -21,7 +21,7 @@ const (
 	// noEvent is passed instead of an event number to replace a stream's $maxCount without truncating the stream.
 	noEvent = -1
 	// mostWrites limits how many streams are truncated concurrently.
-	mostWrites = 32
+	maxWrites = 32
 )
 
 // truncateAll truncates several streams concurrently. handled maps each stream to the number of the last event that all
@@ -31,13 +31,13 @@ func (c *Compactor) truncateAll(ctx context.Context, handled map[string]int64) e
 	defer cancel(nil)
 
 	var writes sync.WaitGroup
-	turns := make(chan struct{}, mostWrites)
+	slots := make(chan struct{}, maxWrites)
 	for stream, number := range handled {
-		if turns <- struct{}{}; ctx.Err() != nil {
+		if slots <- struct{}{}; ctx.Err() != nil {
 			break
 		}
 		writes.Go(func() {
-			defer func() { <-turns }()
+			defer func() { <-slots }()
 			// A reconnect must not cancel the other goroutines, because they may need to undo their writes.
 			if err := c.truncate(ctx, stream, number); err != nil && !errors.Is(err, errOutdated) {
 				cancel(err)
@@ -98,7 +98,7 @@ func (c *Compactor) compacted(m eventstore.StreamMetadata, stream string, handle
 		}
 		// Take over the limit from the server, which would remove events that a read side has not handled yet.
 		count := m.MaxCount
-		if m.MaxCount, m.Custom = 0, withLimit(m.Custom, count); !c.isOwn(count) {
+		if m.MaxCount, m.Custom = 0, withLimit(m.Custom, count); !c.isPerStreamLimit(count) {
 			delete(m.Custom, limitKey)
 		}
 	}
@@ -128,9 +128,9 @@ func (c *Compactor) compacted(m eventstore.StreamMetadata, stream string, handle
 	return m
 }
 
-// isOwn reports whether a stream's $maxCount must be preserved as a per-stream limit. That is unnecessary only if the
-// service-wide limit has the same value and applies to all streams.
-func (c *Compactor) isOwn(maxCount int64) bool { return !c.existing || maxCount != c.keep }
+// isPerStreamLimit reports whether a stream's $maxCount must be preserved as a per-stream limit. That is unnecessary
+// only if the service-wide limit has the same value and applies to all streams.
+func (c *Compactor) isPerStreamLimit(maxCount int64) bool { return !c.existing || maxCount != c.keep }
 
 // withLimit returns a copy of a stream's custom metadata in which the number of events to keep is set.
 func withLimit(custom map[string]json.RawMessage, keep int64) map[string]json.RawMessage {

@@ -29,8 +29,8 @@ const (
 	ExpectedRevisionHeader = "chief-expected-revision"
 )
 
-// longestKey is the maximum length of an idempotency key, in bytes.
-const longestKey = 255
+// maxKeyLength is the maximum length of an idempotency key, in bytes.
+const maxKeyLength = 255
 
 // conditions holds the optional request headers that can keep a command from being applied.
 type conditions struct {
@@ -42,8 +42,8 @@ func conditionsOf(ctx context.Context) (conditions, error) {
 	c, received := conditions{revision: -1}, metadata.ValueFromIncomingContext
 	switch keys := received(ctx, IdempotencyKeyHeader); {
 	case len(keys) == 0:
-	case len(keys) > 1 || keys[0] == "" || len(keys[0]) > longestKey:
-		return c, status.Errorf(codes.InvalidArgument, "%s must be a single value of 1 to %d bytes", IdempotencyKeyHeader, longestKey)
+	case len(keys) > 1 || keys[0] == "" || len(keys[0]) > maxKeyLength:
+		return c, status.Errorf(codes.InvalidArgument, "%s must be a single value of 1 to %d bytes", IdempotencyKeyHeader, maxKeyLength)
 	case !utf8.ValidString(keys[0]):
 		return c, status.Errorf(codes.InvalidArgument, "%s must be UTF-8, got %q", IdempotencyKeyHeader, keys[0])
 	default:
@@ -102,9 +102,9 @@ func (s *Service) resultOf(ctx context.Context, key string, e entity) (entity, b
 	return e, false, nil
 }
 
-// remember encodes the idempotency keys to store with a command's last event. It copies the key hashes from before, the
-// metadata of the previous command, drops hashes older than Config.KeyWindow events, and adds the new key.
-func (s *Service) remember(key string, revision uint32, before *chiefpb.StoredMetadata) ([]byte, error) {
+// encodeKeys builds the list of idempotency keys to store with a command's last event. It copies the key hashes from
+// before, the metadata of the previous command, drops hashes older than Config.KeyWindow events, and adds the new key.
+func (s *Service) encodeKeys(key string, revision uint32, before *chiefpb.StoredMetadata) ([]byte, error) {
 	m := &chiefpb.StoredMetadata{IdempotencyKey: key}
 	for i, r := range before.GetKeyRevisions() {
 		if i < len(before.GetKeyHashes()) && int64(r) > int64(revision)-int64(s.cfg.KeyWindow) {
