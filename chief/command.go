@@ -122,7 +122,7 @@ const (
 	// defaultStateBytes is the default size limit for a state. It leaves 1 MiB of a 4 MiB gRPC message for the command
 	// or event that travels with the state.
 	defaultStateBytes = 3 << 20
-	// eventRoom is the extra space that an event and its metadata may use on top of the state size limit. It is a
+	// eventAllowance is the extra space that an event and its metadata may use on top of the state size limit. It is a
 	// little under 1 MiB, which leaves space for the other fields of a gRPC message, such as a subscription ID.
 	eventAllowance = 1000 << 10
 )

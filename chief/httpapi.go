@@ -229,7 +229,7 @@ type httpError struct {
 	status int
 }
 
-func (r httpError) Error() string { return r.err.Error() }
+func (e httpError) Error() string { return e.err.Error() }
 
 func httpErrorf(number int, c codes.Code, format string, args ...any) error {
 	return httpError{status.Errorf(c, format, args...), number}

@@ -107,35 +107,35 @@ type reservation struct {
 
 // add reserves more bytes, and returns an error if other requests have already used up the budget. The caller's own
 // bytes are not compared with the limit, so a request of any size can succeed. The bytes stay reserved after an error.
-func (c *reservation) add(bytes int) error {
-	b := c.budget
-	c.bytes += int64(bytes)
-	if others := b.used.Add(int64(bytes)) - c.bytes; others >= b.limit && c.bytes > b.free {
+func (r *reservation) add(bytes int) error {
+	b := r.budget
+	r.bytes += int64(bytes)
+	if others := b.used.Add(int64(bytes)) - r.bytes; others >= b.limit && r.bytes > b.free {
 		return failure(codes.ResourceExhausted, ReasonNotStored,
 			fmt.Sprintf("the %s are using %d bytes, and the limit is %d: retry later", b.what, others, b.limit))
 	}
 	return nil
 }
 
-func (c *reservation) release() {
-	c.budget.used.Add(-c.bytes)
-	c.bytes = 0
+func (r *reservation) release() {
+	r.budget.used.Add(-r.bytes)
+	r.bytes = 0
 }
 
 // semaphore limits how many goroutines can do something at once. Each holder puts one element into the channel, whose
 // capacity is the limit. The channel is never closed.
 type semaphore chan struct{}
 
-func (g semaphore) acquire(ctx context.Context) error {
+func (s semaphore) acquire(ctx context.Context) error {
 	select {
-	case g <- struct{}{}:
+	case s <- struct{}{}:
 		return nil
 	case <-ctx.Done():
 		return fmt.Errorf("wait for other requests: %w", ctx.Err())
 	}
 }
 
-func (g semaphore) release() { <-g }
+func (s semaphore) release() { <-s }
 
 // ServerOptions returns options for [grpc.NewServer] that bound the memory used by incoming requests. They are needed
 // because gRPC receives a request in full before the service can count or reject it. With these options, the server

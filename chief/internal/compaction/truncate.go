@@ -20,7 +20,7 @@ const (
 	limitKey = "chiefKeepEvents"
 	// noEvent is passed instead of an event number to replace a stream's $maxCount without truncating the stream.
 	noEvent = -1
-	// mostWrites limits how many streams are truncated concurrently.
+	// maxWrites limits how many streams are truncated concurrently.
 	maxWrites = 32
 )
 
