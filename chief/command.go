@@ -87,13 +87,13 @@ func (s *Service) decide(ctx context.Context, t *engine.Turn[struct{}], c *comma
 	c.states.release() // free the memory that the previous attempt reserved
 	connection := s.engine.Streams.Connection()
 	before, err := s.load(ctx, c.GetEntityId())
-	if err == nil {
-		err = c.states.add(proto.Size(before.revision()))
-	}
-	if err == nil {
-		err = t.Use(engine.Watermark{Last: before.last, ID: before.lastID, Connection: connection}, true)
-	}
 	if err != nil {
+		return before, nil, err
+	}
+	if err := c.states.add(proto.Size(before.revision())); err != nil {
+		return before, nil, err
+	}
+	if err := t.Use(engine.Watermark{Last: before.last, ID: before.lastID, Connection: connection}, true); err != nil {
 		return before, nil, err
 	}
 
@@ -136,7 +136,9 @@ func (s *Service) handle(ctx context.Context, e entity, c *command) (entity, []e
 	}
 
 	var stored []eventstore.EventData
-	size, before, now := 0, proto.Size(e.state), timestamppb.New(time.Now())
+	size := 0
+	before := proto.Size(e.state)
+	now := timestamppb.New(time.Now())
 	for _, event := range events {
 		if missing(event) {
 			continue
@@ -145,7 +147,8 @@ func (s *Service) handle(ctx context.Context, e entity, c *command) (entity, []e
 			return e, nil, err
 		}
 
-		if e.last++; e.last >= math.MaxUint32 {
+		e.last++
+		if e.last >= math.MaxUint32 {
 			return e, nil, status.Error(codes.FailedPrecondition, "the entity has reached the maximum revision number")
 		}
 		e.meta = &chiefpb.MetaData{EntityId: e.meta.GetEntityId(), RevisionNumber: uint32(e.last + 1), RevisionDate: now, Headers: c.persisted}
@@ -168,7 +171,8 @@ func (s *Service) handle(ctx context.Context, e entity, c *command) (entity, []e
 		if err != nil {
 			return e, nil, err
 		}
-		if size += len(data.Data); size > maxAppend {
+		size += len(data.Data)
+		if size > maxAppend {
 			return e, nil, status.Errorf(codes.ResourceExhausted, "the command's events and their states exceed the limit of %d bytes", maxAppend)
 		}
 		if err := c.states.add(len(data.Data)); err != nil {

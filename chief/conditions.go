@@ -39,8 +39,8 @@ type conditions struct {
 }
 
 func conditionsOf(ctx context.Context) (conditions, error) {
-	c, received := conditions{revision: -1}, metadata.ValueFromIncomingContext
-	switch keys := received(ctx, IdempotencyKeyHeader); {
+	c := conditions{revision: -1}
+	switch keys := metadata.ValueFromIncomingContext(ctx, IdempotencyKeyHeader); {
 	case len(keys) == 0:
 	case len(keys) > 1 || keys[0] == "" || len(keys[0]) > maxKeyLength:
 		return c, status.Errorf(codes.InvalidArgument, "%s must be a single value of 1 to %d bytes", IdempotencyKeyHeader, maxKeyLength)
@@ -50,7 +50,7 @@ func conditionsOf(ctx context.Context) (conditions, error) {
 		c.key = keys[0]
 	}
 
-	if revisions := received(ctx, ExpectedRevisionHeader); len(revisions) > 0 {
+	if revisions := metadata.ValueFromIncomingContext(ctx, ExpectedRevisionHeader); len(revisions) > 0 {
 		n, err := strconv.ParseUint(revisions[0], 10, 32)
 		if len(revisions) > 1 || err != nil {
 			return c, status.Errorf(codes.InvalidArgument, "%s must be a single revision number, got %q", ExpectedRevisionHeader, revisions)
@@ -108,12 +108,14 @@ func (s *Service) encodeKeys(key string, revision uint32, before *chiefpb.Stored
 	m := &chiefpb.StoredMetadata{IdempotencyKey: key}
 	for i, r := range before.GetKeyRevisions() {
 		if i < len(before.GetKeyHashes()) && int64(r) > int64(revision)-int64(s.cfg.KeyWindow) {
-			m.KeyHashes, m.KeyRevisions = append(m.KeyHashes, before.GetKeyHashes()[i]), append(m.KeyRevisions, r)
+			m.KeyHashes = append(m.KeyHashes, before.GetKeyHashes()[i])
+			m.KeyRevisions = append(m.KeyRevisions, r)
 		}
 	}
 
 	if key != "" {
-		m.KeyHashes, m.KeyRevisions = append(m.KeyHashes, hash(key)), append(m.KeyRevisions, revision)
+		m.KeyHashes = append(m.KeyHashes, hash(key))
+		m.KeyRevisions = append(m.KeyRevisions, revision)
 	}
 	return proto.Marshal(m)
 }

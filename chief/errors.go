@@ -58,10 +58,12 @@ func statusError(err error) error {
 		return err
 	}
 
-	code, reason, text := codes.Internal, ReasonNotStored, err.Error()
+	code, reason := codes.Internal, ReasonNotStored
+	text := err.Error()
 	if eventstore.MaybeApplied(err) {
 		// Avoid UNAVAILABLE here. Many clients retry it automatically, which could apply the command twice.
-		code, reason, text = codes.Unknown, ReasonMaybeStored, "the command's events may have been stored: "+text
+		code, reason = codes.Unknown, ReasonMaybeStored
+		text = "the command's events may have been stored: " + text
 	}
 
 	switch {

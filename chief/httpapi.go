@@ -53,7 +53,8 @@ func (s *Service) HTTPHandler() http.Handler {
 		defer held.release()
 		if err == nil {
 			// Only queries can fail on the memory limit. A command is already stored, so its client must get the reply.
-			if full := held.add(proto.Size(out)); r.Method != http.MethodPost {
+			full := held.add(proto.Size(out))
+			if r.Method != http.MethodPost {
 				err = full
 			}
 		}

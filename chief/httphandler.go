@@ -38,7 +38,7 @@ func newHTTPHandler(baseURL, path string, client *http.Client) (httpHandler, err
 	own.CheckRedirect = func(next *http.Request, via []*http.Request) error {
 		switch {
 		// Do not follow a 301, 302 or 303, which would turn the POST into a GET without a body.
-		case next.Method != http.MethodPost, len(via) >= 10:
+		case next.Method != http.MethodPost || len(via) >= 10:
 			return http.ErrUseLastResponse
 		case client.CheckRedirect != nil:
 			return client.CheckRedirect(next, via)

@@ -22,9 +22,9 @@ func asUTF8(text []byte) []byte {
 	var order binary.ByteOrder
 	switch {
 	case len(text) < 2 || len(text)%2 != 0:
-	case text[0] == 0 || text[0] == 0xFE && text[1] == 0xFF:
+	case text[0] == 0 || bytes.HasPrefix(text, []byte{0xFE, 0xFF}):
 		order = binary.BigEndian
-	case text[1] == 0 || text[0] == 0xFF && text[1] == 0xFE:
+	case text[1] == 0 || bytes.HasPrefix(text, []byte{0xFF, 0xFE}):
 		order = binary.LittleEndian
 	}
 

@@ -110,7 +110,8 @@ type reservation struct {
 func (r *reservation) add(bytes int) error {
 	b := r.budget
 	r.bytes += int64(bytes)
-	if others := b.used.Add(int64(bytes)) - r.bytes; others >= b.limit && r.bytes > b.free {
+	others := b.used.Add(int64(bytes)) - r.bytes
+	if others >= b.limit && r.bytes > b.free {
 		return failure(codes.ResourceExhausted, ReasonNotStored,
 			fmt.Sprintf("the %s are using %d bytes, and the limit is %d: retry later", b.what, others, b.limit))
 	}
@@ -178,7 +179,10 @@ func (a arrivals) HandleRPC(ctx context.Context, event stats.RPCStats) {
 		if !event.IsClientStream && a.slots.acquire(ctx) == nil {
 			release := sync.OnceFunc(a.slots.release)
 			timer := time.AfterFunc(a.timeout, release)
-			request.release = func() { timer.Stop(); release() }
+			request.release = func() {
+				timer.Stop()
+				release()
+			}
 		}
 	case *stats.InPayload, *stats.End:
 		if request.release != nil {

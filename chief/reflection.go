@@ -72,7 +72,10 @@ var originalFile = sync.OnceValues(func() (protoreflect.FileDescriptor, error) {
 	ours := protodesc.ToFileDescriptorProto(chiefpb.File_chief_chiefpb_chief_proto)
 	name, _, _ := strings.Cut(serviceName, ".ChiefOfStateService")
 	file := &descriptorpb.FileDescriptorProto{
-		Name: proto.String("chief_of_state/v1/service.proto"), Package: &name, Syntax: proto.String("proto3"), Dependency: ours.GetDependency(),
+		Name:       proto.String("chief_of_state/v1/service.proto"),
+		Package:    &name,
+		Syntax:     proto.String("proto3"),
+		Dependency: ours.GetDependency(),
 	}
 	add := func(m *descriptorpb.DescriptorProto) {
 		rename(m, "."+ours.GetPackage()+".", "."+name+".")

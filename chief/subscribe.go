@@ -117,7 +117,8 @@ func (s *Service) addSubscription(id string, cancel *context.CancelCauseFunc) er
 func (s *Service) removeSubscription(id string, cancel *context.CancelCauseFunc) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if delete(s.subscriptions[id], cancel); len(s.subscriptions[id]) == 0 {
+	delete(s.subscriptions[id], cancel)
+	if len(s.subscriptions[id]) == 0 {
 		delete(s.subscriptions, id)
 	}
 }

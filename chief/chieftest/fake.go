@@ -67,7 +67,8 @@ func (f *Fake) invoke(ctx context.Context, method string, args, reply any) error
 			state, meta = &emptypb.Empty{}, &chiefpb.MetaData{EntityId: request.GetEntityId()}
 		}
 	case method == "/chief_of_state.v1.ChiefOfStateService/GetState" && f.GetState != nil:
-		if state, meta, err = f.GetState(ctx, request.GetEntityId()); state == nil && err == nil {
+		state, meta, err = f.GetState(ctx, request.GetEntityId())
+		if state == nil && err == nil {
 			err = status.Error(codes.NotFound, "the entity has no state")
 		}
 	default:

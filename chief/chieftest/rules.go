@@ -80,7 +80,9 @@ func (t Test) When(command proto.Message) Result {
 // next returns the metadata that the entity's next event would get.
 func (e entity) next() *chiefpb.MetaData {
 	return &chiefpb.MetaData{
-		EntityId: e.meta.GetEntityId(), RevisionNumber: e.meta.GetRevisionNumber() + 1, RevisionDate: timestamppb.New(time.Now()),
+		EntityId:       e.meta.GetEntityId(),
+		RevisionNumber: e.meta.GetRevisionNumber() + 1,
+		RevisionDate:   timestamppb.New(time.Now()),
 	}
 }
 

@@ -92,7 +92,8 @@ func empty[M proto.Message]() M {
 // names the message in errors.
 func unpack[M proto.Message](what string, packed *anypb.Any) (M, error) {
 	m := empty[M]()
-	if packed.GetTypeUrl() == "" && len(packed.GetValue()) == 0 || packed.MessageIs((*emptypb.Empty)(nil)) {
+	isMissing := packed.GetTypeUrl() == "" && len(packed.GetValue()) == 0
+	if isMissing || packed.MessageIs((*emptypb.Empty)(nil)) {
 		return m, nil
 	}
 

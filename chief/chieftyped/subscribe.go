@@ -62,15 +62,19 @@ func (c *Client[S]) Subscribe(ctx context.Context, id string, from uint32, opts 
 				}
 
 				retry.Reset()
-				last, from = proto.CloneOf(r.GetRevision()), next.Meta.GetRevisionNumber()
-				if next.State, err = unpack[S]("state", r.GetRevision().GetState()); err == nil && !yield(next, nil) {
+				last = proto.CloneOf(r.GetRevision())
+				from = next.Meta.GetRevisionNumber()
+				next.State, err = unpack[S]("state", r.GetRevision().GetState())
+				if err == nil && !yield(next, nil) {
 					return nil
 				}
 			}
 
 			// Retry RESOURCE_EXHAUSTED only if it has details, which means that the service is short of memory. Without
 			// details, gRPC itself has rejected an oversized message, and would do so again.
-			if s := status.Convert(err); s.Code() == codes.Unavailable || s.Code() == codes.ResourceExhausted && len(s.Details()) > 0 {
+			s := status.Convert(err)
+			isShortOfMemory := s.Code() == codes.ResourceExhausted && len(s.Details()) > 0
+			if s.Code() == codes.Unavailable || isShortOfMemory {
 				return err
 			}
 			return backoff.Permanent(err)

@@ -99,7 +99,8 @@ func (c *Compactor) round(ctx context.Context) error {
 	c.mu.Unlock()
 
 	if c.checkConnection() != nil {
-		c.connection, c.isLoaded = c.client.Transport().Connection(), false
+		c.connection = c.client.Transport().Connection()
+		c.isLoaded = false
 		return errOutdated
 	}
 

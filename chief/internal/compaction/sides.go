@@ -84,7 +84,8 @@ func (c *Compactor) countHandled(ctx context.Context, events []event) (int, erro
 			}
 
 			if order, err := at.Compare(e.after.Checkpoint); err != nil || order < 0 {
-				if handled = i; i == 0 {
+				handled = i
+				if i == 0 {
 					c.logWait(ctx, a, id, shard, e)
 				}
 				break

@@ -33,7 +33,8 @@ func (c *Compactor) truncateAll(ctx context.Context, handled map[string]int64) e
 	var writes sync.WaitGroup
 	slots := make(chan struct{}, maxWrites)
 	for stream, number := range handled {
-		if slots <- struct{}{}; ctx.Err() != nil {
+		slots <- struct{}{}
+		if ctx.Err() != nil {
 			break
 		}
 		writes.Go(func() {
@@ -65,7 +66,8 @@ func (c *Compactor) truncate(ctx context.Context, stream string, handled int64) 
 		}
 
 		after := c.compacted(before, stream, handled)
-		if after.TruncateBefore == before.TruncateBefore && after.MaxCount == before.MaxCount || c.checkConnection() != nil {
+		isUnchanged := after.TruncateBefore == before.TruncateBefore && after.MaxCount == before.MaxCount
+		if isUnchanged || c.checkConnection() != nil {
 			break
 		}
 
@@ -98,7 +100,9 @@ func (c *Compactor) compacted(m eventstore.StreamMetadata, stream string, handle
 		}
 		// Take over the limit from the server, which would remove events that a read side has not handled yet.
 		count := m.MaxCount
-		if m.MaxCount, m.Custom = 0, withLimit(m.Custom, count); !c.isPerStreamLimit(count) {
+		m.MaxCount = 0
+		m.Custom = withLimit(m.Custom, count)
+		if !c.isPerStreamLimit(count) {
 			delete(m.Custom, limitKey)
 		}
 	}
