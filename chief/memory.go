@@ -22,7 +22,7 @@ const (
 	smallBytes          = 16 << 10 // a request or subscription may always hold this many bytes of states
 
 	// These constants limit how many operations of each kind run concurrently.
-	maxArrivals = 8
+	maxArrivals = 8  // gRPC requests whose message is being received
 	maxReads    = 16 // reads from EventStore on behalf of requests
 	maxLists    = 4  // requests that list an entity's revisions
 	maxPages    = 2  // gRPC subscriptions that are reading past events to catch up

@@ -33,8 +33,8 @@ type scan struct {
 	hasMore bool                  // the last read stopped before the end of the log
 
 	pager paging.Pager[eventstore.Checkpoint, eventstore.Page] // nil between compaction rounds
-	// isCautious makes the scan read one event at a time. It is set when the connection drops during a read, because an
-	// oversized page can be the cause.
+	// readsSingly makes the scan read one event at a time. It is set when the connection drops during a read, because
+	// an oversized page can be the cause.
 	readsSingly bool
 }
 

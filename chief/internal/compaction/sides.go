@@ -113,7 +113,8 @@ func (c *Compactor) readCheckpoint(ctx context.Context, a *agreement, id string,
 	return saved.At, nil
 }
 
-// logWait warns that a read side is blocking compaction, unless its shard is running and only slightly behind.
+// logWait warns that a read side is blocking compaction. If the next event is recent, the read side will probably
+// handle it soon, so we warn only if its shard is paused or stopped.
 func (c *Compactor) logWait(ctx context.Context, a *agreement, id string, shard int, next event) {
 	var reason string
 	switch about := a.Sides[id].Shards[shard]; {
