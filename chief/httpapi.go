@@ -48,28 +48,28 @@ func (s *Service) HTTPHandler() http.Handler {
 		} else {
 			err = httpErrorf(http.StatusNotFound, codes.Unimplemented, "the path must be /v1/commands/{entityId}/process or /v1/entities/{entityId}/state")
 		}
+		if err != nil {
+			replyError(w, err)
+			return
+		}
 
 		held := reservation{budget: &s.memory.states}
 		defer held.release()
-		if err == nil {
-			// Only queries can fail on the memory limit. A command is already stored, so its client must get the reply.
-			full := held.add(proto.Size(out))
-			if r.Method != http.MethodPost {
-				err = full
-			}
-		}
+		limitErr := held.add(proto.Size(out))
 		if held.bytes > smallBytes {
 			// Keep a slow client from holding the memory forever. Not every server supports deadlines.
 			_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(max(s.cfg.Timeout, minTransferTimeout)))
 		}
-
-		var body []byte
-		if err == nil {
-			body, err = json.Marshal(struct {
-				State jsonAny   `json:"state"`
-				Meta  *jsonMeta `json:"meta"`
-			}{jsonAny{out.GetState()}, metaOf(out.GetMeta())})
+		// Only queries can fail on the memory limit. A command is already stored, so its client must get the reply.
+		if limitErr != nil && r.Method != http.MethodPost {
+			replyError(w, limitErr)
+			return
 		}
+
+		body, err := json.Marshal(struct {
+			State jsonAny   `json:"state"`
+			Meta  *jsonMeta `json:"meta"`
+		}{jsonAny{out.GetState()}, metaOf(out.GetMeta())})
 		if err != nil {
 			replyError(w, err)
 			return

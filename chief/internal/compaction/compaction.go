@@ -212,7 +212,8 @@ func (c *Compactor) Stored(stream string, number, connection int64) {
 	defer c.mu.Unlock()
 
 	last, isKnown := c.stored[stream]
-	if connection == c.client.Transport().Connection() && (isKnown || len(c.stored) < maxStreams) {
+	fits := isKnown || len(c.stored) < maxStreams
+	if connection == c.client.Transport().Connection() && fits {
 		c.stored[stream] = max(last, number)
 	}
 }

@@ -38,7 +38,8 @@ func (c *Compactor) readAgreement(ctx context.Context) (*agreement, error) {
 	if _, err := layout.LastStored(ctx, c.client, stream, a); err != nil {
 		return nil, fmt.Errorf("read the list of read sides: %w", err)
 	}
-	if a.Format != layout.ControlFormat || len(a.Sides) > 0 && a.Shards < 1 {
+	lacksShards := len(a.Sides) > 0 && a.Shards < 1
+	if a.Format != layout.ControlFormat || lacksShards {
 		return nil, fmt.Errorf("decode %q: it has format version %d and %d shards, but this program supports only version %d", stream, a.Format, a.Shards, layout.ControlFormat)
 	}
 	return a, nil
