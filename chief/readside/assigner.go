@@ -17,14 +17,16 @@ import (
 	"github.com/goeventstore/eventstore/listener"
 )
 
-// assigner gives each shard of this process the job that the agreement asks for. Only the goroutine of Run uses it.
+// assigner starts and stops the workers of this process, so that each shard that it owns runs the right job. Only the
+// goroutine of Run uses it.
 type assigner struct {
 	*ReadSides
 	logLimit *throttle.Limiter
-	hasBegun bool // logHalted was called
+	hasBegun bool // the startup warnings about paused and stopped shards have been logged
 }
 
-// step implements shares.Step. After an error, the workers go on. They have leases, so that no other process works on their shards.
+// step updates the workers once, and returns how long to wait before the next update. Only a closed client is fatal.
+// After other errors the workers can safely keep running, because their leases keep other processes off their shards.
 func (c *assigner) step(ctx context.Context) (time.Duration, <-chan struct{}, error) {
 	err := c.assign(ctx)
 	if errors.Is(err, eventstore.ErrClosed) {
@@ -36,16 +38,18 @@ func (c *assigner) step(ctx context.Context) (time.Duration, <-chan struct{}, er
 	return poll, nil, nil
 }
 
-// assign looks for changes by others, and starts and stops workers.
+// assign reads the state that all processes share, and starts and stops workers to match it.
 func (c *assigner) assign(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, c.cfg.LeaseTTL)
 	defer cancel()
+
 	if _, _, round := c.processes.find(c.cfg.Process); round == 0 || c.processes.life() == 0 {
-		return c.processes.problem() // this process does not know the others yet, or has no leases now
+		return c.processes.problem() // we have not read the heartbeats yet, or our own heartbeat is overdue
 	}
 	if err := c.checkpoints.tidy(ctx); err != nil {
 		return err
 	}
+
 	agreed, err := c.control.read(bookkeeping.Mark(ctx))
 	if err != nil {
 		return err
@@ -53,14 +57,16 @@ func (c *assigner) assign(ctx context.Context) error {
 	if !c.isPartOf(agreed) {
 		agreed, err = c.join(ctx)
 		if err != nil {
-			c.workers.EndAll() // another number of shards may be in use
+			c.workers.EndAll() // other processes may be running with a different number of shards
 			return err
 		}
 	}
+
 	if !c.hasBegun {
 		c.hasBegun = true
 		c.logHalted(ctx, agreed)
 	}
+
 	for id := range c.sides {
 		owners := c.processes.owners(id)
 		for number := range c.cfg.Shards {
@@ -72,7 +78,8 @@ func (c *assigner) assign(ctx context.Context) error {
 	return nil
 }
 
-// logHalted names the shards that are paused or stopped, because a new start does not continue them.
+// logHalted warns at startup about shards that are paused or stopped, because restarting a process does not resume
+// them.
 func (c *assigner) logHalted(ctx context.Context, a *agreement) {
 	log := c.client.Logger()
 	for _, id := range c.processes.self.Sides {
@@ -84,6 +91,7 @@ func (c *assigner) logHalted(ctx context.Context, a *agreement) {
 				stopped = append(stopped, number)
 			}
 		}
+
 		if len(paused) > 0 {
 			log.LogAttrs(ctx, slog.LevelWarn, "read side has paused shards; resume them with: chief readside resume",
 				slog.String("read_side", id), slog.Any("shards", paused))
@@ -95,7 +103,7 @@ func (c *assigner) logHalted(ctx context.Context, a *agreement) {
 	}
 }
 
-// isPartOf reports whether the agreement has the read sides and the number of shards of this process.
+// isPartOf reports whether the shared state already has this process's read sides and its number of shards.
 func (c *assigner) isPartOf(a *agreement) bool {
 	for id := range c.sides {
 		if !c.hasStarted(a, id) {
@@ -105,13 +113,14 @@ func (c *assigner) isPartOf(a *agreement) bool {
 	return a.Shards == c.cfg.Shards
 }
 
-// hasStarted reports whether the processes have agreed on a read side with the number of shards that this one has.
+// hasStarted reports whether a read side is registered in the shared state, with the number of shards that this process
+// is configured for.
 func (r *ReadSides) hasStarted(a *agreement, id string) bool {
 	return a.Sides[id] != nil && a.Shards == r.cfg.Shards
 }
 
-// join adds the read sides of this process to the agreement. It also changes the number of shards, but not before the last
-// process with the old number has ended. New read sides are added in any case, so that compaction waits for them.
+// join writes this process's read sides and its number of shards to the shared state. While a process with the old
+// number of shards is alive, it leaves the number unchanged and returns an error.
 func (c *assigner) join(ctx context.Context) (*agreement, error) {
 	var mustWait error
 	a, err := c.control.update(ctx, func(a *agreement) (isChanged bool, _ error) {
@@ -126,6 +135,8 @@ func (c *assigner) join(ctx context.Context) (*agreement, error) {
 			}
 			a.Shards, isChanged = c.cfg.Shards, true
 		}
+
+		// Register new read sides even if we must wait, so that compaction keeps their events.
 		for id, side := range c.sides {
 			if a.Sides[id] == nil {
 				a.Sides[id], isChanged = new(sideAgreement), true
@@ -139,7 +150,7 @@ func (c *assigner) join(ctx context.Context) (*agreement, error) {
 	return a, cmp.Or(err, mustWait)
 }
 
-// notStarted returns the error for a read side for which hasStarted is false.
+// notStarted returns an error that tells an operator why a read side has not started yet.
 func (r *ReadSides) notStarted(a *agreement, id string) error {
 	if other := r.processes.withShards(a.Shards); a.Shards != r.cfg.Shards && other != "" {
 		return fmt.Errorf("%w: %q is waiting for process %q to exit, which has %d shards instead of %d", errNotStarted, id, other, a.Shards, r.cfg.Shards)
@@ -147,8 +158,8 @@ func (r *ReadSides) notStarted(a *agreement, id string) error {
 	return fmt.Errorf("%w: %q; retry in a moment", errNotStarted, id)
 }
 
-// leaveGeneration makes all read sides begin where their slowest shard is. The new shards are paused if one of the old
-// ones is.
+// leaveGeneration prepares the shared state for a new number of shards. The new shards of each read side start where
+// its slowest old shard was, so that no event is missed. If any old shard is paused, all new shards are paused.
 func (r *ReadSides) leaveGeneration(ctx context.Context, a *agreement) error {
 	for id, side := range a.Sides {
 		paused, slowest := false, eventstore.End
@@ -159,21 +170,24 @@ func (r *ReadSides) leaveGeneration(ctx context.Context, a *agreement) error {
 			if err != nil {
 				return err
 			}
-			if a.of(s).Restart { // it has not happened yet, and the flag ends with this generation
+			// Apply a pending restart now, because the request is discarded along with the old shards.
+			if a.of(s).Restart {
 				at = eventstore.Start
 			}
 			slowest = ordering.Earlier(slowest, at)
 		}
+
 		side.From, side.Shards = slowest, nil
 		for number := 0; paused && number < r.cfg.Shards; number++ {
 			a.set(shard{id, number}, shardAgreement{Paused: true})
 		}
 	}
+
 	a.Generation++
 	return nil
 }
 
-// report logs a problem, at most once a minute.
+// report logs a failure to coordinate with the other processes, at most once a minute.
 func (c *assigner) report(ctx context.Context, err error) {
 	if c.logLimit.Allow("sharing") {
 		c.client.Logger().LogAttrs(ctx, slog.LevelWarn, "read sides cannot coordinate with other processes, retrying",
@@ -181,7 +195,7 @@ func (c *assigner) report(ctx context.Context, err error) {
 	}
 }
 
-// savedCheckpoint returns where a shard is.
+// savedCheckpoint returns a shard's stored checkpoint, or the read side's starting position if the shard has none.
 func (r *ReadSides) savedCheckpoint(ctx context.Context, a *agreement, s shard) (eventstore.Checkpoint, error) {
 	at, err := r.checkpoints.Load(ctx, checkpointName(a, s))
 	if errors.Is(err, listener.ErrNoCheckpoint) {

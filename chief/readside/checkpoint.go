@@ -18,33 +18,33 @@ import (
 	"github.com/goeventstore/eventstore/listener"
 )
 
-// checkpoints keeps each checkpoint in a stream of its own, together with the lease of its shard. A lease lasts as long as its
-// process is alive. So a process needs one request to renew all its leases: see processes.
+// checkpoints stores each shard's checkpoint and lease in a stream of its own. A lease stays valid as long as the
+// process that owns it sends heartbeats, so a single request renews all leases of a process.
 type checkpoints struct {
 	client    *eventstore.Client
-	prefix    string // of the streams
+	prefix    string // a checkpoint's stream is named prefix + the checkpoint's name
 	processes *processes
 	log       *slog.Logger // logs each message once a minute
 
 	mu   sync.Mutex
-	held map[string]string // the leases of this process, with the part of the program that has them
-	owed map[string]bool   // leases that this process has asked for, and has not released
-	had  map[string]int64  // all leases that it has asked for, with the last connection on which it has looked at them
+	held map[string]string // maps each lease in use to the component of this process that has reserved it
+	owed map[string]bool   // the leases that this process has requested and not yet released
+	had  map[string]int64  // maps each lease ever requested to the connection on which we last checked its owner
 }
 
-// The parts of a process that acquire leases.
+// These constants name the components of a process that compete for a lease.
 const (
 	partWorker  = "worker"
 	partManager = "manager"
 	partTidy    = "tidy"
 )
 
-// record is the data of an event with a checkpoint. Only the last one in a stream counts.
+// record is a checkpoint and its lease, stored as a JSON event. The last event of the stream is the current record.
 type record struct {
 	At    *eventstore.Checkpoint `json:"at,omitempty"`    // nil: no checkpoint
-	ID    string                 `json:"id,omitempty"`    // of the checkpoint, see listener.CheckpointID
+	ID    string                 `json:"id,omitempty"`    // a fingerprint with which we detect a restored backup
 	Lease uuid.UUID              `json:"lease,omitzero"`  // zero: the lease is free
-	Owner string                 `json:"owner,omitempty"` // the process that has the lease
+	Owner string                 `json:"owner,omitempty"` // the process that holds the lease
 
 	version eventstore.ExpectedVersion
 }
@@ -54,7 +54,8 @@ func (c *checkpoints) read(ctx context.Context, name string) (r record, err erro
 	return r, err
 }
 
-// replace stores a record in place of the one that has the version of next.
+// replace stores next as the current record and updates next.version. It fails if the stream is no longer at that
+// version.
 func (c *checkpoints) replace(ctx context.Context, name string, next *record) (err error) {
 	next.version, err = replaceStored(ctx, c.client, c.prefix+name, next.version, "checkpoint", next)
 	return err
@@ -69,11 +70,12 @@ func (c *checkpoints) Load(ctx context.Context, name string) (eventstore.Checkpo
 	if err != nil {
 		return eventstore.Checkpoint{}, err
 	}
+
 	listener.ReportCheckpointID(ctx, r.ID)
 	return *r.At, nil
 }
 
-// Save replaces a checkpoint without a lease. ReplayFailed of a listener uses it.
+// Save overwrites a checkpoint without holding its lease. Imports and replays of skipped events use it.
 func (c *checkpoints) Save(ctx context.Context, name string, at eventstore.Checkpoint) error {
 	r, err := c.read(ctx, name)
 	if err != nil {
@@ -92,8 +94,9 @@ func (c *checkpoints) clear(ctx context.Context, name string) error {
 	return c.replace(ctx, name, &record{version: r.version})
 }
 
-// Acquire waits until no other process that is alive has the lease, and no other part of this process. owner is the part. It
-// has only one lease with this name at a time, and may acquire it again after it was lost.
+// Acquire takes a lease, waiting as long as another live process or another component of this process holds it. owner
+// names the calling component. A component must hold a given lease only once at a time, but may reacquire a lease that
+// it has lost.
 func (c *checkpoints) Acquire(ctx context.Context, name, owner string, _ time.Duration) (listener.Lease, error) {
 	l, err := c.acquire(ctx, name, owner)
 	if err != nil {
@@ -116,15 +119,18 @@ func (c *checkpoints) acquire(ctx context.Context, name, owner string) (*lease, 
 				return nil, err
 			}
 		}
+
 		if err := pause.For(ctx, min(poll/5, c.processes.ttl/10)); err != nil {
 			return nil, err
 		}
 	}
 }
 
+// reserve claims a lease within this process, in memory only. It returns false if another component has the claim.
 func (c *checkpoints) reserve(name, owner string) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	if holder, ok := c.held[name]; ok && holder != owner {
 		return false
 	}
@@ -132,7 +138,8 @@ func (c *checkpoints) reserve(name, owner string) bool {
 	return true
 }
 
-// forget lets other parts of the process acquire a lease. Other processes wait for it until it is free in the store too.
+// forget drops the in-memory claim on a lease, so that other components of this process can acquire it. Other processes
+// still have to wait until the lease is released in the event store.
 func (c *checkpoints) forget(name, owner string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -141,10 +148,12 @@ func (c *checkpoints) forget(name, owner string) {
 	}
 }
 
-// owe notes whether the store may name this process as the owner of a lease. The caller has reserved the lease.
+// owe records whether the event store may list this process as the owner of a lease, in which case we must release the
+// lease later. The caller must have reserved the lease.
 func (c *checkpoints) owe(name string, mayOwn bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	if mayOwn {
 		c.owed[name], c.had[name] = true, connectionOf(c.client)
 	} else {
@@ -152,15 +161,17 @@ func (c *checkpoints) owe(name string, mayOwn bool) {
 	}
 }
 
-// tidy frees the leases that this process may still have, although no part of it works with them. Other processes would wait
-// for them as long as this one is alive.
+// tidy releases the leases that this process may still own but no longer uses, for example after a failed release.
+// Otherwise, other processes would wait for these leases as long as this process is alive.
 func (c *checkpoints) tidy(ctx context.Context) error {
 	if err := c.findRestored(ctx); err != nil {
 		return err
 	}
+
 	c.mu.Lock()
 	owed := slices.Collect(maps.Keys(c.owed))
 	c.mu.Unlock()
+
 	for _, name := range owed {
 		if !c.reserve(name, partTidy) {
 			continue
@@ -175,16 +186,19 @@ func (c *checkpoints) tidy(ctx context.Context) error {
 	return nil
 }
 
-// findRestored adds the leases to owed that this process has released, and that the restore of a backup has given back to it.
+// findRestored rechecks the leases that this process once held, after each reconnect. If the server was restored from a
+// backup, it may list this process as their owner again, so they must be released a second time.
 func (c *checkpoints) findRestored(ctx context.Context) error {
 	connection := connectionOf(c.client)
 	c.mu.Lock()
 	had := maps.Clone(c.had)
 	c.mu.Unlock()
+
 	for name, last := range had {
 		if last == connection || !c.reserve(name, partTidy) {
 			continue
 		}
+
 		r, err := c.read(ctx, name)
 		if err == nil {
 			c.mu.Lock()
@@ -202,8 +216,9 @@ func (c *checkpoints) findRestored(ctx context.Context) error {
 	return nil
 }
 
-// free stores a record without a lease of this process, also if the last record has none. A request of this process to acquire
-// the lease may still be on its way, and the new record makes the server refuse it.
+// free makes sure that the event store does not list this process as the owner of a lease. It writes a new record even
+// if we are not the owner now: an earlier request to acquire the lease may still be in flight, and the write makes the
+// server reject that request.
 func (c *checkpoints) free(ctx context.Context, name string) error {
 	for {
 		r, err := c.read(ctx, name)
@@ -213,7 +228,8 @@ func (c *checkpoints) free(ctx context.Context, name string) error {
 		if r.Owner == c.processes.self.Name {
 			r.Lease, r.Owner = uuid.Nil, ""
 		}
-		// After a conflict, the other record can be the one of that request.
+
+		// A conflict may mean that our own delayed request has just acquired the lease, so we retry.
 		err = c.replace(ctx, name, &r)
 		if !errors.Is(err, eventstore.ErrWrongExpectedVersion) {
 			return err
@@ -221,27 +237,33 @@ func (c *checkpoints) free(ctx context.Context, name string) error {
 	}
 }
 
-// deadOwner is a process that has a lease and seems to be dead. It may also be new, so that this process has not heard of it.
+// deadOwner tracks a lease whose owner may have crashed. We cannot take the lease at once, because the owner may be a
+// new process whose first heartbeat we have not read yet.
 type deadOwner struct {
 	lease uuid.UUID
-	round int       // of processes.refresh after which it is certain
+	round int       // an owner that is still unknown after this many reads of the heartbeats is dead
 	since time.Time // when this process first saw the lease
 }
 
-// usualHandover is how long a wait for a lease is not worth a message. The owner looks for changes once in each poll.
+// usualHandover is how long we wait for a lease before logging a warning. A short wait is normal, because the previous
+// owner only notices at its next poll that it should hand the shard over.
 const usualHandover = 3 * poll
 
-// tryAcquire returns nil if another process has the lease.
+// tryAcquire makes one attempt to take a lease in the event store. It returns nil and no error if another process holds
+// the lease, or if our own last heartbeat is too old.
 func (c *checkpoints) tryAcquire(ctx context.Context, name string, dead *deadOwner) (*lease, error) {
 	life, self, connection := c.processes.life(), c.processes.self.Name, connectionOf(c.client)
 	r, err := c.read(ctx, name)
 	if err != nil || life == 0 {
 		return nil, err
 	}
+
 	if r.Lease != uuid.Nil && r.Owner != self {
 		isAlive, isDead, round := c.processes.find(r.Owner)
 		if dead.lease != r.Lease {
-			*dead = deadOwner{r.Lease, round + 2, time.Now()} // a refresh that begins after the record was read
+			// Only a heartbeat read that starts after this point can prove the owner dead. One read may already be
+			// running, so wait for two.
+			*dead = deadOwner{r.Lease, round + 2, time.Now()}
 		}
 		mayBeNew := !isDead && round < dead.round
 		if isAlive || mayBeNew {
@@ -252,6 +274,7 @@ func (c *checkpoints) tryAcquire(ctx context.Context, name string, dead *deadOwn
 			return nil, nil //nolint:nilnil // see above
 		}
 	}
+
 	r.Lease, r.Owner = uuid.New(), self
 	c.owe(name, true)
 	if err := c.replace(ctx, name, &r); err != nil {
@@ -263,20 +286,21 @@ func (c *checkpoints) tryAcquire(ctx context.Context, name string, dead *deadOwn
 	return &lease{checkpoints: c, name: name, life: life, connection: connection, last: r}, nil
 }
 
-// lease is a lease that this process has.
+// lease gives this process the exclusive right to update one checkpoint.
 type lease struct {
 	*checkpoints
 	name string
-	part string // of the program that has the lease
-	life int    // as processes.life returned it
+	part string // the component of this process that holds the lease
+	life int    // a number that changes if this process seems dead; the lease is valid only while it is unchanged
 
-	connection int64 // on which the process has read the record
+	connection int64 // the number of the client connection on which the lease was acquired
 
 	mu   sync.Mutex // guards last
 	last record
 }
 
-// Renew sends no request. It returns ErrFenced if other processes may have seen this one as dead.
+// Renew checks that the lease is still valid. It sends no request, because the process's heartbeats renew all leases.
+// It returns ErrFenced if other processes may have considered this process dead since it acquired the lease.
 func (l *lease) Renew(context.Context) error {
 	switch l.processes.life() {
 	case l.life:
@@ -288,10 +312,11 @@ func (l *lease) Renew(context.Context) error {
 	}
 }
 
-// Load returns the checkpoint without a request, because only this process changes it.
+// Load returns the checkpoint from memory. That copy is current, because only the lease holder changes the checkpoint.
 func (l *lease) Load(ctx context.Context, _ string) (eventstore.Checkpoint, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	if l.last.At == nil {
 		return eventstore.Checkpoint{}, fmt.Errorf("%w in %q", listener.ErrNoCheckpoint, l.prefix+l.name)
 	}
@@ -299,12 +324,12 @@ func (l *lease) Load(ctx context.Context, _ string) (eventstore.Checkpoint, erro
 	return *l.last.At, nil
 }
 
-// Save returns ErrFenced if another process has the lease.
+// Save stores the checkpoint. It returns ErrFenced if the lease has been lost.
 func (l *lease) Save(ctx context.Context, _ string, at eventstore.Checkpoint) error {
 	return l.update(ctx, func(r *record) { r.At, r.ID = &at, listener.CheckpointID(ctx) })
 }
 
-// Release makes the lease free, and keeps the checkpoint. If that fails, tidy tries again.
+// Release frees the lease and keeps the checkpoint. A failed release is retried in the background.
 func (l *lease) Release(ctx context.Context) error {
 	err := l.update(ctx, func(r *record) { r.Lease, r.Owner = uuid.Nil, "" })
 	l.owe(l.name, err != nil)
@@ -315,6 +340,7 @@ func (l *lease) Release(ctx context.Context) error {
 func (l *lease) update(ctx context.Context, change func(*record)) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	for {
 		next := l.last
 		change(&next)
@@ -326,6 +352,8 @@ func (l *lease) update(ctx context.Context, change func(*record)) error {
 		if !errors.Is(err, eventstore.ErrWrongExpectedVersion) {
 			return err
 		}
+
+		// The record has changed since we last saw it. Retry, unless we have lost the lease.
 		stored, err := l.read(ctx, l.name)
 		if err != nil {
 			return err

@@ -26,6 +26,7 @@ func (r *ReadSides) Forget(ctx context.Context, id string) error {
 	if r.sides[id] != nil {
 		return fmt.Errorf("%w: remove %q from this process's configuration first", ErrInUse, id)
 	}
+
 	var a *agreement
 	if err := limited(ctx, func(ctx context.Context) (err error) { a, err = r.control.read(ctx); return err }); err != nil {
 		return err
@@ -36,7 +37,8 @@ func (r *ReadSides) Forget(ctx context.Context, id string) error {
 	if err := r.waitUntilUnused(ctx, id); err != nil {
 		return err
 	}
-	// The read side leaves the agreement last, so that Forget can be repeated after an error.
+
+	// Delete the read side's data before unregistering it, so that Forget can be repeated after an error.
 	if err := r.dropSkipped(ctx, id); err != nil {
 		return err
 	}
@@ -45,6 +47,7 @@ func (r *ReadSides) Forget(ctx context.Context, id string) error {
 			return fmt.Errorf("remove the checkpoint of the read side %q, shard %d: %w", id, number, err)
 		}
 	}
+
 	_, err := r.update(ctx, func(a *agreement) (bool, error) {
 		delete(a.Sides, id)
 		return true, nil
@@ -52,12 +55,14 @@ func (r *ReadSides) Forget(ctx context.Context, id string) error {
 	return err
 }
 
-// waitUntilUnused returns nil when no process is alive that has a read side, and ErrInUse as soon as one says that it is.
+// waitUntilUnused waits until no live process has the read side configured. It returns ErrInUse as soon as a process
+// that has the read side sends a new heartbeat.
 func (r *ReadSides) waitUntilUnused(ctx context.Context, id string) error {
 	if r.cfg.Exclusive {
 		return nil
 	}
-	users := make(map[string]time.Time) // when each has last said that it is alive, by the clock of the server
+
+	users := make(map[string]time.Time) // the last heartbeat of each process with this read side, in server time
 	var newest time.Time
 	next, began := int64(0), time.Now()
 	for isFirst := true; ; isFirst = false {
@@ -69,10 +74,11 @@ func (r *ReadSides) waitUntilUnused(ctx context.Context, id string) error {
 			if err != nil {
 				return err
 			}
+
 			next, newest = e.Event.Number+1, e.Event.Created
 			var p process
 			switch {
-			case json.Unmarshal(e.Event.Data, &p) != nil: // somebody else may write to the stream
+			case json.Unmarshal(e.Event.Data, &p) != nil: // another program may have written this event, so ignore it
 			case p.Ended || !slices.Contains(p.Sides, id):
 				delete(users, p.Name)
 			case isFirst:
@@ -81,6 +87,7 @@ func (r *ReadSides) waitUntilUnused(ctx context.Context, id string) error {
 				return fmt.Errorf("%w: remove %q from the configuration of process %q first", ErrInUse, id, p.Name)
 			}
 		}
+
 		maps.DeleteFunc(users, func(_ string, said time.Time) bool { return newest.Sub(said) > r.cfg.LeaseTTL })
 		if len(users) == 0 || isOver {
 			return nil
@@ -91,13 +98,14 @@ func (r *ReadSides) waitUntilUnused(ctx context.Context, id string) error {
 	}
 }
 
-// dropSkipped forgets the events that a read side has skipped. Compaction then keeps all events, until the read side is restarted or
-// removed: see sideAgreement.Restarting.
+// dropSkipped clears a read side's list of skipped events. It first tells compaction to keep all events until the read
+// side is restarted or removed. Otherwise, compaction could remove skipped events that a restart must redeliver.
 func (r *ReadSides) dropSkipped(ctx context.Context, id string) error {
 	last, err := r.client.LastEvent(ctx, r.skippedStream(id), eventstore.RawLinks(), eventstore.RequireLeader(true))
 	if errors.Is(err, eventstore.ErrStreamNotFound) || errors.Is(err, eventstore.ErrEventNotFound) {
 		return nil
 	}
+
 	if err == nil {
 		_, err = r.update(ctx, func(a *agreement) (bool, error) {
 			if r.sides[id] != nil && !r.hasStarted(a, id) {

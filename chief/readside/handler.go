@@ -18,7 +18,7 @@ import (
 // modify the request.
 type Handler func(ctx context.Context, r *chiefpb.HandleReadSideRequest) error
 
-// errNotSuccessful is the failure of a read handler that does not say more.
+// errNotSuccessful means that a remote handler rejected an event without giving a reason.
 var errNotSuccessful = errors.New("the read handler returned successful=false")
 
 // RemoteHandler returns a [Handler] that calls an application's ReadSideHandlerService over conn. Each call has the
@@ -32,6 +32,7 @@ func RemoteHandler(conn grpc.ClientConnInterface) Handler {
 		if err != nil {
 			return unlessFromHandler(err, len(header)+len(trailer) > 0)
 		}
+
 		if !response.GetSuccessful() {
 			return errNotSuccessful
 		}

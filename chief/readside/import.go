@@ -33,11 +33,13 @@ func Import(ctx context.Context, client *eventstore.Client, cfg Config, sides ma
 			return nil, fmt.Errorf("%w: readside: the read side %q needs a valid ID and %d shards, got %d", eventstore.ErrArgument, id, r.cfg.Shards, len(shards))
 		}
 	}
+
 	hasRun, err := r.hasRun(ctx)
 	if err != nil {
 		return nil, err
 	}
-	// The number of shards is stored first. Each checkpoint is then right by itself, also if Import is interrupted.
+
+	// Store the number of shards first, so that each checkpoint we write is valid even if Import is interrupted.
 	a, err := r.control.update(ctx, func(a *agreement) (bool, error) {
 		isInUse := a.Shards != 0 && hasRun
 		if len(sides) == 0 || a.Shards == r.cfg.Shards || isInUse {
@@ -54,11 +56,12 @@ func Import(ctx context.Context, client *eventstore.Client, cfg Config, sides ma
 	if err != nil {
 		return nil, err
 	}
+
 	for id := range a.Sides {
 		if sides[id] != nil || hasRun {
 			continue
 		}
-		// The other system has forgotten the progress of this read side, so it begins with the first event.
+		// The other system no longer has any progress for this read side, so reset it to the first event.
 		shards := make([]ImportedShard, a.Shards)
 		for number := range shards {
 			shards[number].Paused = a.of(shard{id, number}).Paused
@@ -67,6 +70,7 @@ func Import(ctx context.Context, client *eventstore.Client, cfg Config, sides ma
 			return nil, err
 		}
 	}
+
 	for _, id := range slices.Sorted(maps.Keys(sides)) {
 		isInUse := hasRun && a.Sides[id] != nil
 		if isInUse || a.Shards != r.cfg.Shards {
@@ -78,8 +82,8 @@ func Import(ctx context.Context, client *eventstore.Client, cfg Config, sides ma
 	return unchanged, nil
 }
 
-// hasRun reports whether a process may have sent events to a read handler. That is not so if the last process has ended before
-// the service had an event.
+// hasRun reports whether any process may have delivered events to a read handler. It returns false if no process has
+// ever started, or if the last process exited before the service stored its first event.
 func (r *ReadSides) hasRun(ctx context.Context) (bool, error) {
 	last, err := r.client.ReadEvent(ctx, r.processes.stream, eventstore.End, eventstore.RawLinks(), eventstore.RequireLeader(true))
 	if errors.Is(err, eventstore.ErrStreamNotFound) {
@@ -88,10 +92,12 @@ func (r *ReadSides) hasRun(ctx context.Context) (bool, error) {
 	if err != nil {
 		return false, err
 	}
+
 	var p process
 	if isProcess := json.Unmarshal(last.Event.Data, &p) == nil; !isProcess || !p.Ended {
 		return true, nil
 	}
+
 	prefix := eventstore.StreamPrefix(r.cfg.Service + "-")
 	for first, err := range r.client.ReadStream(ctx, eventstore.AllStreams, eventstore.Start, prefix, eventstore.RawLinks(), eventstore.RequireLeader(true)) {
 		return err == nil && !first.Event.Created.After(last.Event.Created), err
@@ -99,14 +105,15 @@ func (r *ReadSides) hasRun(ctx context.Context) (bool, error) {
 	return false, nil
 }
 
-// importSide stores the checkpoints, and then adds the read side to the agreement. So Import still sees a new read side as new
-// after an interruption.
+// importSide stores the checkpoints and paused states of one read side. It registers the read side last, so that after
+// an interruption the next Import still treats it as new.
 func (r *ReadSides) importSide(ctx context.Context, before *agreement, id string, shards []ImportedShard) error {
 	for number, s := range shards {
 		if err := r.checkpoints.Save(ctx, checkpointName(before, shard{id, number}), s.From); err != nil {
 			return fmt.Errorf("store the checkpoint of the read side %q, shard %d: %w", id, number, err)
 		}
 	}
+
 	_, err := r.control.update(ctx, func(a *agreement) (bool, error) {
 		if a.Generation != before.Generation {
 			return false, fmt.Errorf("a process changed the number of shards to %d during the import of read side %q: stop it and rerun the import", a.Shards, id)

@@ -7,7 +7,8 @@ import (
 	"github.com/goeventstore/eventstore/internal/app/bookkeeping"
 )
 
-// replaceStored appends a value to a stream in place of the one that has the version, and returns its version.
+// replaceStored updates a stream whose last event holds its current value. It appends value as JSON if the stream is
+// still at the expected version, and returns the new version.
 func replaceStored(
 	ctx context.Context, c *eventstore.Client, stream string, version eventstore.ExpectedVersion, kind string, value any,
 ) (eventstore.ExpectedVersion, error) {
@@ -15,11 +16,12 @@ func replaceStored(
 	if err != nil {
 		return version, err
 	}
+
 	if version == eventstore.NoStream || result.Last%keptValues == 0 {
 		bookkeeping.Limit(ctx, c, stream, keptValues, eventstore.RequireLeader(true))
 	}
 	return result.Last, nil
 }
 
-// keptValues is the $maxCount of the streams of replaceStored.
+// keptValues is how many events we keep ($maxCount) in a stream where only the last event matters.
 const keptValues = 10

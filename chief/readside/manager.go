@@ -20,7 +20,7 @@ import (
 const AllShards = -1
 
 // Errors returned by the methods that manage read sides. These methods require that [ReadSides.Run] is running in some
-// process.
+// process. For [ReadSides.Pause] and [ReadSides.Replay], that must be this process.
 var (
 	ErrUnknownReadSide = errors.New("no such read side")
 	ErrUnknownShard    = errors.New("no such shard")
@@ -30,17 +30,19 @@ var (
 	errNotStarted = errors.New("the read side has not started yet")
 )
 
-// shards checks the arguments of a method, and returns the shards that they mean.
+// shards validates a read side ID and a shard number, which may be AllShards, and returns the selected shards.
 func (r *ReadSides) shards(id string, number int) ([]shard, error) {
 	if r.sides[id] == nil {
 		return nil, fmt.Errorf("%w: %q", ErrUnknownReadSide, id)
 	}
+
 	if number != AllShards {
 		if number < 0 || number >= r.cfg.Shards {
 			return nil, fmt.Errorf("%w: the read side %q has shards 0 to %d, got %d", ErrUnknownShard, id, r.cfg.Shards-1, number)
 		}
 		return []shard{{id, number}}, nil
 	}
+
 	all := make([]shard, r.cfg.Shards)
 	for i := range all {
 		all[i] = shard{id, i}
@@ -48,7 +50,8 @@ func (r *ReadSides) shards(id string, number int) ([]shard, error) {
 	return all, nil
 }
 
-// change changes what the processes agree on about some shards.
+// change applies an operator's command to the stored state of the given shards, where every process will see it. The
+// shards must belong to one read side.
 func (r *ReadSides) change(ctx context.Context, shards []shard, change func(*sideAgreement, *shardAgreement)) (*agreement, error) {
 	defer r.workers.Wake()
 	return r.update(ctx, func(a *agreement) (bool, error) {
@@ -71,10 +74,13 @@ func (r *ReadSides) Pause(ctx context.Context, id string, number int) error {
 	if err != nil {
 		return err
 	}
+
 	a, err := r.change(ctx, shards, func(_ *sideAgreement, about *shardAgreement) { about.Paused = true })
 	if err != nil {
 		return err
 	}
+
+	// A worker holds its shard's lease while it handles events, so getting the lease proves that it has stopped.
 	for _, s := range shards {
 		lease, err := r.checkpoints.Acquire(ctx, checkpointName(a, s), partManager, 0)
 		if err != nil {
@@ -92,6 +98,7 @@ func (r *ReadSides) Resume(ctx context.Context, id string, number int) error {
 	if err != nil {
 		return err
 	}
+
 	_, err = r.change(ctx, shards, func(side *sideAgreement, about *shardAgreement) {
 		about.Paused, about.Stopped = false, false
 		side.Resumes++
@@ -120,15 +127,18 @@ func (r *ReadSides) MoveToEnd(ctx context.Context, id string, number int) error 
 	return r.move(ctx, id, number, func(_ *sideAgreement, about *shardAgreement) { about.Restart, about.End = false, true })
 }
 
+// move stores a request to move the checkpoints of the selected shards, and waits until it has been carried out.
 func (r *ReadSides) move(ctx context.Context, id string, number int, change func(*sideAgreement, *shardAgreement)) error {
 	shards, err := r.shards(id, number)
 	if err != nil {
 		return err
 	}
+
 	_, err = r.change(ctx, shards, change)
 	if err != nil {
 		return err
 	}
+
 	return r.waitUntil(ctx, shards, func(about shardAgreement) bool { return !about.Restart && !about.End })
 }
 
@@ -140,6 +150,7 @@ func (r *ReadSides) Skip(ctx context.Context, id string, number int) error {
 	if err != nil {
 		return err
 	}
+
 	var failing []shard
 	_, err = r.update(ctx, func(a *agreement) (bool, error) {
 		failing = nil
@@ -158,16 +169,17 @@ func (r *ReadSides) Skip(ctx context.Context, id string, number int) error {
 	if len(failing) == 0 {
 		return fmt.Errorf("skip an event of %q: %w", id, ErrNothingFails)
 	}
+
 	r.workers.Wake()
 	return r.waitUntil(ctx, failing, func(about shardAgreement) bool { return about.Skip == "" })
 }
 
-// replyLimit is how long the manager waits for a reply of EventStore.
+// replyLimit is how long an operator's command waits for the event store to respond.
 const replyLimit = 5 * time.Second
 
 var errNoReply = errors.New("the event store did not respond")
 
-// limited calls do with a limited time.
+// limited calls do with a short timeout, so that an operator gets a clear error if the event store does not respond.
 func limited(ctx context.Context, do func(context.Context) error) error {
 	short, cancel := context.WithTimeout(ctx, replyLimit)
 	defer cancel()
@@ -178,7 +190,7 @@ func limited(ctx context.Context, do func(context.Context) error) error {
 	return err
 }
 
-// update changes the agreement for an operator, who wants an answer soon.
+// update changes the state that all processes share. It has a short timeout, because an operator is waiting.
 func (r *ReadSides) update(ctx context.Context, change func(*agreement) (bool, error)) (a *agreement, err error) {
 	err = limited(ctx, func(ctx context.Context) error {
 		a, err = r.control.update(ctx, change)
@@ -187,7 +199,7 @@ func (r *ReadSides) update(ctx context.Context, change func(*agreement) (bool, e
 	return a, err
 }
 
-// waitUntil waits until the processes have done something for all shards.
+// waitUntil polls the stored state of the given shards until isDone is true for all of them.
 func (r *ReadSides) waitUntil(ctx context.Context, shards []shard, isDone func(shardAgreement) bool) error {
 	for {
 		a, err := r.control.read(ctx)
@@ -197,6 +209,7 @@ func (r *ReadSides) waitUntil(ctx context.Context, shards []shard, isDone func(s
 		if !slices.ContainsFunc(shards, func(s shard) bool { return !isDone(a.of(s)) }) {
 			return nil
 		}
+
 		if err := pause.For(ctx, 100*time.Millisecond); err != nil {
 			return fmt.Errorf("the change is stored but has not taken effect yet: %w", err)
 		}
@@ -209,6 +222,7 @@ func (r *ReadSides) Skipped(ctx context.Context, id string, limit int) ([]*chief
 	if r.sides[id] == nil {
 		return nil, fmt.Errorf("%w: %q", ErrUnknownReadSide, id)
 	}
+
 	var skipped []*chiefpb.SkippedEvent
 	for f, err := range listener.Failures(ctx, r.client, r.skippedStream(id)) {
 		if err != nil {
@@ -231,11 +245,13 @@ func (r *ReadSides) Replay(ctx context.Context, id string) (handled, failed int,
 	if side == nil {
 		return 0, 0, fmt.Errorf("%w: %q", ErrUnknownReadSide, id)
 	}
+
 	lease, err := r.checkpoints.Acquire(ctx, id+"~replay", partManager+uuid.NewString(), 0)
 	if err != nil {
 		return 0, 0, fmt.Errorf("wait for another replay of %q: %w", id, err)
 	}
 	defer release(ctx, lease)
+
 	l, err := listener.New(r.client, listener.Config{
 		Name: id, Stream: eventstore.AllStreams, Store: r.checkpoints, OnFailure: listener.RetryThenPark(1, r.skippedStream(id)),
 	}, func(ctx context.Context, e eventstore.ResolvedEvent) error {
@@ -247,6 +263,7 @@ func (r *ReadSides) Replay(ctx context.Context, id string) (handled, failed int,
 	if err != nil {
 		return 0, 0, err
 	}
+
 	handled, err = l.ReplayFailed(ctx)
 	return handled, int(l.Status().Failures), err
 }

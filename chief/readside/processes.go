@@ -14,50 +14,53 @@ import (
 	"github.com/goeventstore/eventstore/internal/base/pause"
 )
 
-// processes knows which processes are alive. Each of them appends an event to the same stream every third of ttl. A process
-// that has not done so for ttl is dead, and the others take over its shards. Each process uses only its own clock.
+// processes tracks which processes are alive. Each process appends a heartbeat to a shared stream three times per ttl.
+// A process without a heartbeat for a whole ttl counts as dead, and the others take over its shards. The clocks of the
+// processes need not agree, because each process measures the ttl itself.
 type processes struct {
 	client *eventstore.Client
 	stream string
 	ttl    time.Duration
 	self   process
 
-	isExclusive bool // all other processes are dead, see Config.Exclusive
+	isExclusive bool // treat all other processes as dead, because the user promises that none is running
 
-	// Only refresh and say use these fields:
-	next      int64     // the number of the next event to read
-	unapplied []process // from the events before next that are not in alive yet, because their read has failed halfway
-	said      time.Time // the time before this process has appended its last event
+	// Only the code that sends and reads heartbeats uses these fields, so they need no lock.
+	next      int64     // the event number of the next heartbeat to read
+	unapplied []process // heartbeats that were read but not applied yet, kept in case the read fails halfway
+	said      time.Time // when this process started to send its last successful heartbeat
 
 	mu      sync.Mutex // guards the fields below
 	alive   map[string]process
-	dead    map[string]bool // processes that were alive before
-	err     error           // why the last refresh has failed, or nil
-	rounds  int             // how often refresh has succeeded
-	lives   int             // how often this process has begun to be alive
-	aliveBy time.Time       // until then, no other process sees this one as dead
+	dead    map[string]bool // the processes that have exited or stopped sending heartbeats
+	err     error           // why the last attempt to send and read heartbeats failed, or nil
+	rounds  int             // how often the heartbeats have been read successfully
+	lives   int             // increases each time this process comes alive: at startup, and after it seemed dead
+	aliveBy time.Time       // no other process considers this process dead before this time
 }
 
-// process is the data of the events.
+// process is the JSON payload of a heartbeat. It describes the process that sent it.
 type process struct {
 	Name   string   `json:"process"`
 	Sides  []string `json:"sides"`
 	Shards int      `json:"shards"`
 	Ended  bool     `json:"ended,omitempty"`
 
-	heard    time.Time
-	isLogged bool // logWaits has named the process since then
+	heard    time.Time // when the heartbeat was sent
+	isLogged bool      // we have already warned that the next heartbeat is overdue
 }
 
-// run calls refresh until ctx ends, and notify when processes have come or gone.
+// run sends and reads heartbeats until ctx is done. It calls notify whenever a process joins or leaves.
 func (p *processes) run(ctx context.Context, notify func()) {
 	for ctx.Err() == nil {
 		limited, cancel := context.WithTimeout(ctx, p.ttl/2)
 		changed, err := p.refresh(limited)
 		cancel()
+
 		p.mu.Lock()
 		p.err = err
 		p.mu.Unlock()
+
 		if changed {
 			notify()
 		}
@@ -68,8 +71,9 @@ func (p *processes) run(ctx context.Context, notify func()) {
 	}
 }
 
-// logWaits names the processes for whose leases this one may be waiting. At the start these are all others, because one that has just
-// crashed looks alive. Later they are those that have missed their turn to say that they are alive.
+// logWaits logs the processes that may have crashed, to explain why their shards are not running. At startup it logs
+// all other processes, because a process that has just crashed still looks alive. Later it logs only processes whose
+// heartbeat is overdue.
 func (p *processes) logWaits(ctx context.Context) {
 	var others []process
 	p.mu.Lock()
@@ -83,6 +87,7 @@ func (p *processes) logWaits(ctx context.Context) {
 		}
 	}
 	p.mu.Unlock()
+
 	log := p.client.Logger()
 	for _, other := range others {
 		about := []slog.Attr{slog.String("process", other.Name), slog.String("lease_ends_in", time.Until(other.heard.Add(p.ttl)).Round(p.ttl/100).String())}
@@ -94,15 +99,15 @@ func (p *processes) logWaits(ctx context.Context) {
 	}
 }
 
-// problem returns why this process cannot say that it is alive, or nil.
+// problem returns the error of the last attempt to send and read heartbeats, or nil if it succeeded.
 func (p *processes) problem() error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.err
 }
 
-// refresh says that this process is alive if that is due, and reads what the others have said. It returns whether processes
-// have come or gone.
+// refresh sends a heartbeat if one is due, and reads all new heartbeats. It reports whether a process has joined or
+// left.
 func (p *processes) refresh(ctx context.Context) (changed bool, err error) {
 	if now := time.Now(); now.Sub(p.said) >= p.ttl/3 {
 		if err := p.say(ctx, false); err != nil {
@@ -116,13 +121,16 @@ func (p *processes) refresh(ctx context.Context) (changed bool, err error) {
 		p.aliveBy = now.Add(p.ttl)
 		p.mu.Unlock()
 	}
+
 	for e, err := range p.client.ReadStream(ctx, p.stream, eventstore.At(p.next), eventstore.RawLinks(), eventstore.RequireLeader(true)) {
 		if err != nil {
 			return false, err
 		}
+
 		p.next = e.Event.Number + 1
+		// Ignore events that are not heartbeats, because another program may write to the stream.
 		var other process
-		if json.Unmarshal(e.Event.Data, &other) == nil && other.Name != "" { // somebody else may write to the stream
+		if json.Unmarshal(e.Event.Data, &other) == nil && other.Name != "" {
 			other.heard = e.Event.Created
 			other.Ended = other.Ended || p.isExclusive && other.Name != p.self.Name
 			p.unapplied = append(p.unapplied, other)
@@ -136,8 +144,10 @@ func (p *processes) refresh(ctx context.Context) (changed bool, err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.rounds++
+
 	for _, other := range heard {
-		// The clock of the server says how much older an event is than the newest one. At the start, most events are old.
+		// Convert the server's timestamp to our clock by treating the newest heartbeat as sent just now. This keeps the
+		// old heartbeats that we read at startup from looking fresh.
 		newest := heard[len(heard)-1].heard
 		other.heard = now.Add(min(0, other.heard.Sub(newest)))
 		_, isKnown := p.alive[other.Name]
@@ -145,6 +155,7 @@ func (p *processes) refresh(ctx context.Context) (changed bool, err error) {
 		p.alive[other.Name] = other
 		delete(p.dead, other.Name)
 	}
+
 	for name, other := range p.alive {
 		if other.Ended || now.Sub(other.heard) > p.ttl {
 			delete(p.alive, name)
@@ -153,28 +164,31 @@ func (p *processes) refresh(ctx context.Context) (changed bool, err error) {
 		}
 	}
 	if len(p.dead) > 10_000 {
-		clear(p.dead) // This only makes it take a little longer to acquire their leases.
+		clear(p.dead) // this is safe: taking over a lease from an unknown process is only a little slower
 	}
 	return changed, nil
 }
 
-// say appends an event for this process.
+// say appends a heartbeat for this process. If ended is true, the heartbeat announces that the process is exiting.
 func (p *processes) say(ctx context.Context, ended bool) error {
 	self := p.self
 	self.Ended = ended
 	written, err := p.client.AppendOne(ctx, p.stream, eventstore.Any, eventstore.JSONEvent("process", self))
+
 	if err == nil && int64(written.Last) < p.next {
 		p.next = int64(written.Last)
 		p.client.Logger().LogAttrs(ctx, slog.LevelWarn,
 			"the event store has lost events, for example through a restored backup; read models may still reflect them", slog.String("stream", p.stream))
 	}
+
 	if err == nil && (p.said.IsZero() || written.Last%keptValues == 0) {
 		bookkeeping.Limit(ctx, p.client, p.stream, 1000)
 	}
 	return err
 }
 
-// life returns a number that changes when other processes may have seen this one as dead. It is 0 while that can happen soon.
+// life returns this process's liveness epoch, a number that changes whenever other processes may have considered it
+// dead. It returns 0 if the last heartbeat expires in less than half of the ttl, so that leases are unsafe to use.
 func (p *processes) life() int {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -184,8 +198,8 @@ func (p *processes) life() int {
 	return p.lives
 }
 
-// find returns whether a process is alive or dead. A new one can be neither. round is how often this process has read what the
-// others have said.
+// find reports whether the named process is known to be alive or known to be dead. Both are false if we have not seen a
+// heartbeat from it yet. round is the number of times that we have read the heartbeats.
 func (p *processes) find(name string) (isAlive, isDead bool, round int) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -193,11 +207,11 @@ func (p *processes) find(name string) (isAlive, isDead bool, round int) {
 	return isAlive, p.dead[name] || p.isExclusive && name != p.self.Name, p.rounds
 }
 
-// owners returns the process that works on each shard of a read side, or "". The processes claim no shards, so that those of
-// earlier releases come to the same result.
+// owners returns the name of the process that should run each shard of a read side, or "" if no process can.
 func (p *processes) owners(side string) []string {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	var names []string
 	for name, other := range p.alive {
 		if slices.Contains(other.Sides, side) && other.Shards == p.self.Shards {
@@ -205,6 +219,8 @@ func (p *processes) owners(side string) []string {
 		}
 	}
 	slices.Sort(names)
+
+	// The plan ignores which shards each process is running now, so that it matches what earlier releases compute.
 	owners := make([]string, p.self.Shards)
 	for i, shards := range shares.Plan(p.self.Shards, make([][]int, len(names))) {
 		for _, number := range shards {
@@ -214,7 +230,7 @@ func (p *processes) owners(side string) []string {
 	return owners
 }
 
-// withShards returns a process that has this number of shards, or "".
+// withShards returns the name of a live process that is configured with the given number of shards, or "".
 func (p *processes) withShards(shards int) string {
 	p.mu.Lock()
 	defer p.mu.Unlock()

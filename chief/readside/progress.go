@@ -13,27 +13,28 @@ import (
 	"github.com/goeventstore/eventstore/subscription"
 )
 
-// This file decides which checkpoint a worker saves.
+// This file keeps the checkpoints valid when the server is restored from a backup.
 //
-// After a new connection, the server may run on a backup. The listener of a worker notices that, and leaves out no events. But a
-// read side must also continue by itself. A checkpoint in the backup is always right, because the server has stored it after its
-// events. So a worker never replaces it with one of the lost history, and a new worker continues there.
+// A restore can happen during any reconnect. A worker's listener detects it and skips no events, but the read side must
+// also recover without an operator. A checkpoint in the backup is always valid, because it was stored after its events.
+// So a worker never overwrites that checkpoint with a position from the lost history, and a new worker resumes from it.
 
 // connectionOf returns a number that changes when the client loses its connection.
 func connectionOf(c *eventstore.Client) int64 { return c.Transport().Connection() }
 
 func (w *worker) hasReconnected() bool { return connectionOf(w.client) != w.lease.connection }
 
-// noteNotice ends the worker after a new connection, because its lease may be lost too. It lets the worker catch up first: a page
-// that is too large ends the connection too, and a new worker would ask for the same page.
+// noteNotice stops the worker after a reconnect, because a restored server may no longer have the worker's lease.
 func (w *worker) noteNotice(n subscription.Notice) {
+	// Let the worker catch up first. An oversized page also closes the connection, and a new worker would request the
+	// same page again.
 	if n.Kind != subscription.NoticeFellBehind && n.Kind != subscription.NoticeResubscribed && w.hasReconnected() {
 		w.cancel()
 	}
 }
 
-// shardStore has the checkpoint of a shard. All listeners of a read side have the same name, so that each of them can replay
-// the skipped events of all.
+// shardStore is the checkpoint store of a shard's listener. All listeners of a read side share one name, so that any of
+// them can replay all skipped events. This store maps that name to the shard's own checkpoint.
 type shardStore struct {
 	stores.Shard
 	w *worker
@@ -63,13 +64,14 @@ func (s shardStore) Acquire(ctx context.Context, name, owner string, _ time.Dura
 	return shardLease{l, s.w}, nil
 }
 
-// shardLease is the lease of a worker.
+// shardLease wraps a worker's lease to avoid saving checkpoints that are unnecessary, or invalid after a restore.
 type shardLease struct {
 	*lease
 	w *worker
 }
 
-// Save stores the checkpoint, unless that is of no use or the server does not have the events before it.
+// Save stores the checkpoint. It does nothing if the shard has hardly moved, or if the server has lost the events
+// before the checkpoint, for example through a restored backup.
 func (l shardLease) Save(ctx context.Context, name string, at eventstore.Checkpoint) error {
 	id, connection := listener.CheckpointID(ctx), connectionOf(l.client)
 	mark := history.Parse(at, id).Fingerprint
@@ -78,28 +80,34 @@ func (l shardLease) Save(ctx context.Context, name string, at eventstore.Checkpo
 			return err
 		}
 	}
+
 	if saved, err := l.Load(ctx, name); err == nil && l.w.isIdle(saved, at) {
 		return nil
 	}
+
 	var before record
 	err := l.update(ctx, func(r *record) { before, r.At, r.ID = *r, &at, id })
 	if err != nil || connectionOf(l.client) == connection {
 		return err
 	}
-	// The client may have sent the request again on the new connection.
+
+	// The client reconnected during the save, so the write may have reached a restored server. Undo the write unless
+	// the server has the events before the checkpoint.
 	ok, err := l.w.isInHistory(ctx, mark)
 	if ok {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), undoTimeout) // the worker has ended
+
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), undoTimeout) // the worker may be canceled by now
 	defer cancel()
 	return cmp.Or(l.update(ctx, func(r *record) { r.At, r.ID = before.At, before.ID }), err)
 }
 
-// undoTimeout is how long Save tries to put the previous checkpoint back.
+// undoTimeout limits the attempt to put back the previous checkpoint after an invalid checkpoint was saved.
 const undoTimeout = 5 * time.Second
 
-// isInHistory reports whether the server has the record of a mark. If it has not, the worker ends.
+// isInHistory reports whether the server still has the event that a fingerprint identifies. If not, it stops the
+// worker, so that a new worker starts from the checkpoint that the server has.
 func (w *worker) isInHistory(ctx context.Context, mark history.Fingerprint) (bool, error) {
 	all := history.Stream{Client: w.client, Name: eventstore.AllStreams, Options: []eventstore.CallOption{eventstore.RequireLeader(true)}}
 	switch verdict, err := all.Check(ctx, mark); {
@@ -108,16 +116,17 @@ func (w *worker) isInHistory(ctx context.Context, mark history.Fingerprint) (boo
 	case verdict.Holds() && !mark.IsZero():
 		return true, nil
 	}
+
 	w.cancel()
 	return false, nil
 }
 
-// idleDistance is how far the log may grow, in positions, before a shard saves a checkpoint although the service has no new
-// events. After a restart, the shard reads that part of the log again.
+// idleDistance is how far the log position may advance before a shard saves a checkpoint, if the service has no new
+// events. It limits how much of the log the shard rereads after a restart.
 const idleDistance = 1 << 20
 
-// isIdle reports whether a checkpoint is only a little after the saved one, with no event of the service in between. Each save
-// makes the log longer, so that the shards would otherwise save for ever.
+// isIdle reports whether saving a checkpoint is unnecessary, because the service has no new events and the position has
+// hardly moved. Each save itself advances the log, so without this check the shards would keep saving forever.
 func (w *worker) isIdle(saved, at eventstore.Checkpoint) bool {
 	return !ordering.Before(saved, w.seen) && offsetOf(at) < offsetOf(saved)+idleDistance
 }

@@ -10,12 +10,11 @@ import (
 	"github.com/goeventstore/eventstore/internal/base/throttle"
 )
 
-// quiet passes on the warnings of listeners to the logger of the client. The many listeners of a process have the same problems
-// at the same time, so it logs each problem once a minute. It leaves out what workers log themselves: failures of handlers,
-// skipped events, waits for leases, and the error that ends a listener.
+// quiet is a log handler that keeps the listeners from flooding the client's log. A process has a listener for each
+// shard, and they tend to hit the same problem at once, so each distinct warning is logged only once a minute.
 type quiet struct {
 	slog.Handler
-	limit *throttle.Limiter // by problem
+	limit *throttle.Limiter // limits each kind of problem separately
 }
 
 func newQuiet(log *slog.Logger) *quiet {
@@ -26,12 +25,15 @@ func (q *quiet) Enabled(ctx context.Context, level slog.Level) bool {
 	return level >= slog.LevelWarn && q.Handler.Enabled(ctx, level)
 }
 
+// Handle logs a listener's warning, unless it was logged recently. It drops what the workers log themselves: handler
+// failures, skipped events, waits for a lease, and the error that stops a listener.
 func (q *quiet) Handle(ctx context.Context, r slog.Record) error {
 	switch logtopic.Of(ctx) {
 	case logtopic.HandlerFailure, logtopic.SkippedEvent, logtopic.LeaseWait:
 		return nil
 	case logtopic.Other:
 	}
+
 	problem, isOfHandler := r.Message, false
 	r.Attrs(func(a slog.Attr) bool {
 		if a.Key == "problem" {
@@ -42,6 +44,7 @@ func (q *quiet) Handle(ctx context.Context, r slog.Record) error {
 		}
 		return true
 	})
+
 	if isOfHandler || r.Level >= slog.LevelError || !q.limit.Allow(problem) {
 		return nil
 	}

@@ -69,6 +69,7 @@ type Side struct {
 //     UNIMPLEMENTED, UNAUTHENTICATED or PERMISSION_DENIED. [RemoteHandler] and chief.HTTPReader return UNAVAILABLE for
 //     a response that did not come from a read handler.
 //   - A stored event that this program cannot decode.
+//   - An error that matches [listener.ErrStoreUnavailable].
 type Policy int
 
 const (
@@ -115,13 +116,15 @@ type ReadSides struct {
 	cfg     Config
 	sides   map[string]*Side
 	control *control
-	fanout  *listener.Fanout   // delivers the new events to all shards
-	pages   *sharedpages.Cache // has stored events for all shards
+	fanout  *listener.Fanout   // shares one subscription to live events among all shards
+	pages   *sharedpages.Cache // caches stored events, so that the shards can share their reads
 	workers *shares.Coordinator[shard, job]
 
-	stopFanout context.CancelFunc // ends the present run of fanout; only the goroutine of follow uses it
+	// stopFanout cancels the shared subscription to live events, which then restarts. Only the goroutine that runs the
+	// subscription uses this field.
+	stopFanout context.CancelFunc
 
-	quiet       *quiet // the log of the listeners
+	quiet       *quiet // filters and rate-limits the log messages of the shards' listeners
 	processes   *processes
 	checkpoints *checkpoints
 
@@ -129,7 +132,7 @@ type ReadSides struct {
 	running bool
 }
 
-// shard is a part of a read side.
+// shard identifies one shard of one read side.
 type shard struct {
 	side   string
 	number int
@@ -142,12 +145,14 @@ func New(client *eventstore.Client, cfg Config) (*ReadSides, error) {
 	invalid := func(format string, args ...any) (*ReadSides, error) {
 		return nil, fmt.Errorf("%w: readside: %s", eventstore.ErrArgument, fmt.Sprintf(format, args...))
 	}
+
 	cfg.Shards = cmp.Or(cfg.Shards, 16)
 	cfg.LeaseTTL = cmp.Or(cfg.LeaseTTL, 15*time.Second)
 	if cfg.Process == "" {
 		host, _ := os.Hostname()
 		cfg.Process = fmt.Sprintf("%s-%d-%s", cmp.Or(host, "unknown"), os.Getpid(), uuid.NewString()[:8])
 	}
+
 	switch {
 	case client == nil:
 		return invalid("the client is nil")
@@ -158,17 +163,20 @@ func New(client *eventstore.Client, cfg Config) (*ReadSides, error) {
 	case cfg.LeaseTTL < 100*time.Millisecond:
 		return invalid("Config.LeaseTTL must be at least 100ms, got %v", cfg.LeaseTTL)
 	}
+
 	r := &ReadSides{
 		client: client, cfg: cfg, sides: make(map[string]*Side), workers: shares.NewCoordinator[shard, job](),
 		pages:   sharedpages.NewCache(client, eventstore.AllStreams, eventstore.StreamPrefix(cfg.Service+"-")),
 		control: &control{client: client, stream: layout.ControlStream(cfg.Service)},
 		quiet:   newQuiet(client.Logger()),
 	}
+
 	var err error
 	r.fanout, err = listener.NewFanout(client, listener.FanoutConfig{
 		Stream: eventstore.AllStreams, Where: eventstore.StreamPrefix(cfg.Service + "-"),
 		OnNotice: func(n subscription.Notice) {
-			if n.Kind == subscription.NoticeResubscribed { // the server may run on a backup now: see progress.go
+			// The server may have been restored from a backup while we were disconnected, so start a new subscription.
+			if n.Kind == subscription.NoticeResubscribed {
 				r.stopFanout()
 			}
 		},
@@ -176,6 +184,7 @@ func New(client *eventstore.Client, cfg Config) (*ReadSides, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	for _, side := range cfg.Sides {
 		side.Timeout = cmp.Or(side.Timeout, 30*time.Second)
 		switch {
@@ -192,6 +201,7 @@ func New(client *eventstore.Client, cfg Config) (*ReadSides, error) {
 		}
 		r.sides[side.ID] = &side
 	}
+
 	r.processes = &processes{
 		client: client, stream: cfg.Service + "~readside~processes", ttl: cfg.LeaseTTL, alive: make(map[string]process), dead: make(map[string]bool),
 		self: process{Name: cfg.Process, Sides: slices.Sorted(maps.Keys(r.sides)), Shards: cfg.Shards}, isExclusive: cfg.Exclusive,
@@ -206,10 +216,10 @@ func New(client *eventstore.Client, cfg Config) (*ReadSides, error) {
 // skippedStream returns the stream with links to the events that a read side has skipped.
 func (r *ReadSides) skippedStream(id string) string { return layout.SkippedStream(r.cfg.Service, id) }
 
-// stopLimit is how long Run waits for calls of handlers at the end.
+// stopLimit is how long a shutdown waits for running handler calls before it cancels them.
 const stopLimit = 5 * time.Second
 
-// poll is how often each process looks for changes by others.
+// poll is how often a process checks the event store for changes that other processes have made.
 const poll = time.Second
 
 // Run delivers the events of this process's shards until ctx is done, and then returns nil. It returns an error if the
@@ -222,22 +232,26 @@ func (r *ReadSides) Run(ctx context.Context) error {
 	}
 	r.running = true
 	r.mu.Unlock()
+
 	c := &assigner{ReadSides: r, logLimit: throttle.NewLimiter(1, time.Minute)}
 	watchProcesses := func(ctx context.Context) { r.processes.run(bookkeeping.Mark(ctx), r.workers.Wake) }
 	closed := r.workers.Run(ctx, c.step, stopLimit, r.follow, r.pages.Run, watchProcesses)
+
+	// Announce our exit, so that the other processes take over our shards without waiting for the leases to expire.
 	last, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
 	defer cancel()
 	if err := r.processes.say(last, true); err != nil {
-		c.report(last, err) // the others take over after Config.LeaseTTL
+		c.report(last, err)
 	}
+
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.running = false
 	return closed
 }
 
-// follow runs the fan-out until ctx ends. While it does not run, the shards read the events themselves. They report the
-// problem.
+// follow keeps the shared subscription to live events running until ctx is done. It ignores errors, because the shards
+// then read the events themselves and report any problem.
 func (r *ReadSides) follow(ctx context.Context) {
 	for ctx.Err() == nil {
 		run, stop := context.WithCancel(ctx)

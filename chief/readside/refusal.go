@@ -13,8 +13,8 @@ import (
 	"github.com/goeventstore/eventstore/listener"
 )
 
-// isRefusal reports whether an error says that the handler has got the event and has refused it. Only then does the
-// Policy apply.
+// isRefusal reports whether err means that the handler received the event and rejected it. The failure policy applies
+// only to such errors.
 func isRefusal(err error) bool {
 	switch {
 	case err == nil, errors.As(err, new(noRefusalError)):
@@ -24,18 +24,19 @@ func isRefusal(err error) bool {
 	case errors.Is(err, context.DeadlineExceeded), errors.Is(err, context.Canceled), errors.Is(err, listener.ErrStoreUnavailable):
 		return false
 	}
+
 	switch statusOf(err).Code() {
 	case codes.Unavailable, codes.DeadlineExceeded, codes.Canceled, codes.ResourceExhausted,
 		codes.Unimplemented, codes.Unauthenticated, codes.PermissionDenied:
-		return false // gRPC itself and proxies reply with these codes
+		return false // these codes can come from gRPC itself or a proxy, without the handler seeing the event
 	default:
 		return true
 	}
 }
 
-// statusOf returns the gRPC status of a handler's error, or nil. Unlike status.FromError, it does not call a wrapped
-// nil pointer.
+// statusOf returns the gRPC status of a handler's error, or nil if there is none.
 func statusOf(err error) *status.Status {
+	// The error may wrap a nil pointer, and status.FromError would call a method on that pointer.
 	if _, ok := nilerror.As[interface{ GRPCStatus() *status.Status }](err); !ok {
 		return nil
 	}
@@ -46,26 +47,27 @@ func statusOf(err error) *status.Status {
 	return s
 }
 
-// noRefusalError is a failure that is not a reply of the handler.
+// noRefusalError marks a failure, such as a timeout, that must be retried because the handler did not reject the event.
 type noRefusalError struct{ err error }
 
 func (e noRefusalError) Error() string { return e.err.Error() }
 
 func (e noRefusalError) Unwrap() error { return e.err }
 
-// grpcTexts are the beginnings of the errors that grpc-go makes when a reply breaks off or cannot be decoded.
+// grpcTexts lists the prefixes of the errors that grpc-go itself creates when a reply is truncated or undecodable.
 var grpcTexts = []string{
 	"grpc: ", "transport: ", "stream terminated by RST_STREAM", "server closed the stream", "cardinality violation", "unexpected EOF",
 }
 
-// unlessFromHandler gives the error of a gRPC call the code UNAVAILABLE if no handler has sent it. UNKNOWN and INTERNAL
-// are the codes of an exception in a handler, but gRPC also has them for the error page of a proxy and for a broken
-// reply.
+// unlessFromHandler changes the code of a gRPC error to UNAVAILABLE if the error did not come from the handler, so that
+// the event is retried. UNKNOWN and INTERNAL usually mean an exception in the handler, but gRPC also uses them for a
+// proxy's error page and for a broken reply.
 func unlessFromHandler(err error, hasReplied bool) error {
 	s := status.Convert(err)
 	if s.Code() != codes.Unknown && s.Code() != codes.Internal {
 		return err
 	}
+
 	for _, text := range grpcTexts {
 		hasReplied = hasReplied && !strings.HasPrefix(s.Message(), text)
 	}

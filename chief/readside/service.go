@@ -40,7 +40,7 @@ func (r *ReadSides) Register(server grpc.ServiceRegistrar) {
 	chiefpb.RegisterCompactionServiceServer(server, &compactionServer{sides: r})
 }
 
-// all describes a method for all shards of a read side.
+// all builds a gRPC method that applies do to all shards of a read side.
 func all(name string, do func(ctx context.Context, id string, number int) error) grpc.MethodDesc {
 	return method(name, func(ctx context.Context, q *chiefpb.ReadSideRequest) (*chiefpb.ReadSideResponse, error) {
 		err := do(ctx, q.GetReadSideId(), AllShards)
@@ -48,7 +48,7 @@ func all(name string, do func(ctx context.Context, id string, number int) error)
 	})
 }
 
-// one describes a method for one shard.
+// one builds a gRPC method that applies do to the shard named in the request.
 func one(name string, do func(ctx context.Context, id string, number int) error) grpc.MethodDesc {
 	return method(name, func(ctx context.Context, q *chiefpb.ReadSideByShardRequest) (*chiefpb.ReadSideResponse, error) {
 		err := do(ctx, q.GetReadSideId(), requestedNumber(q.GetClusterShardNumber()))
@@ -56,10 +56,11 @@ func one(name string, do func(ctx context.Context, id string, number int) error)
 	})
 }
 
-// requestedNumber returns the number of a shard in a request. It is never AllShards.
+// requestedNumber converts a request's shard number to an int. It caps the number, so that a huge value cannot overflow
+// to -1, which would select all shards.
 func requestedNumber(n uint64) int { return int(min(n, 1<<30)) }
 
-// method describes a method of the ReadSideManagerService.
+// method builds a gRPC method of the ReadSideManagerService that calls do and converts its error to a gRPC status.
 func method[Q, R any](name string, do func(context.Context, *Q) (*R, error)) grpc.MethodDesc {
 	return unary.Method(managerName, name, func(ctx context.Context, in *Q) (*R, error) {
 		out, err := do(ctx, in)
@@ -72,10 +73,12 @@ func (r *ReadSides) offsets(ctx context.Context, id string, number int) ([]*chie
 	if err != nil {
 		return nil, err
 	}
+
 	var a *agreement
 	if err := limited(ctx, func(ctx context.Context) (err error) { a, err = r.control.read(ctx); return err }); err != nil {
 		return nil, err
 	}
+
 	offsets := make([]*chiefpb.ReadSideOffset, len(shards))
 	for i, s := range shards {
 		offsets[i] = &chiefpb.ReadSideOffset{ClusterShardNumber: uint64(s.number)}
@@ -91,7 +94,7 @@ func (r *ReadSides) offsets(ctx context.Context, id string, number int) ([]*chie
 	return offsets, nil
 }
 
-// readSideServer is the ReadSideService.
+// readSideServer implements the gRPC ReadSideService.
 type readSideServer struct {
 	chiefpb.UnimplementedReadSideServiceServer
 	sides *ReadSides
@@ -120,7 +123,7 @@ func (s *readSideServer) ReplaySkipped(ctx context.Context, q *chiefpb.ReplaySki
 	return &chiefpb.ReplaySkippedResponse{Handled: uint32(handled), Failed: uint32(failed)}, statusError(err)
 }
 
-// compactionServer is the CompactionService.
+// compactionServer implements the gRPC CompactionService.
 type compactionServer struct {
 	chiefpb.UnimplementedCompactionServiceServer
 	sides *ReadSides
@@ -134,6 +137,7 @@ func statusError(err error) error {
 	if err == nil {
 		return nil
 	}
+
 	code := codes.Internal
 	switch {
 	case errors.Is(err, ErrUnknownReadSide):
