@@ -21,8 +21,8 @@ import (
 // goroutine of Run uses it.
 type assigner struct {
 	*ReadSides
-	logLimit *throttle.Limiter
-	hasBegun bool // the startup warnings about paused and stopped shards have been logged
+	logLimit        *throttle.Limiter
+	hasLoggedHalted bool // the startup warnings about paused and stopped shards have been logged
 }
 
 // step updates the workers once, and returns how long to wait before the next update. Only a closed client is fatal.
@@ -35,7 +35,7 @@ func (c *assigner) step(ctx context.Context) (time.Duration, <-chan struct{}, er
 	if err != nil && ctx.Err() == nil {
 		c.report(ctx, err)
 	}
-	return poll, nil, nil
+	return pollInterval, nil, nil
 }
 
 // assign reads the state that all processes share, and starts and stops workers to match it.
@@ -43,10 +43,10 @@ func (c *assigner) assign(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, c.cfg.LeaseTTL)
 	defer cancel()
 
-	if _, _, round := c.processes.find(c.cfg.Process); round == 0 || c.processes.life() == 0 {
-		return c.processes.problem() // we have not read the heartbeats yet, or our own heartbeat is overdue
+	if _, _, round := c.processes.find(c.cfg.Process); round == 0 || c.processes.currentEpoch() == 0 {
+		return c.processes.lastError() // we have not read the heartbeats yet, or our own heartbeat is overdue
 	}
-	if err := c.checkpoints.tidy(ctx); err != nil {
+	if err := c.checkpoints.releaseUnused(ctx); err != nil {
 		return err
 	}
 
@@ -54,7 +54,7 @@ func (c *assigner) assign(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if !c.isPartOf(agreed) {
+	if !c.hasJoined(agreed) {
 		agreed, err = c.join(ctx)
 		if err != nil {
 			c.workers.EndAll() // other processes may be running with a different number of shards
@@ -62,8 +62,8 @@ func (c *assigner) assign(ctx context.Context) error {
 		}
 	}
 
-	if !c.hasBegun {
-		c.hasBegun = true
+	if !c.hasLoggedHalted {
+		c.hasLoggedHalted = true
 		c.logHalted(ctx, agreed)
 	}
 
@@ -85,9 +85,9 @@ func (c *assigner) logHalted(ctx context.Context, a *agreement) {
 	for _, id := range c.processes.self.Sides {
 		var paused, stopped []int
 		for number := range c.cfg.Shards {
-			if about := a.of(shard{id, number}); about.Paused {
+			if state := a.of(shard{id, number}); state.Paused {
 				paused = append(paused, number)
-			} else if about.Stopped {
+			} else if state.Stopped {
 				stopped = append(stopped, number)
 			}
 		}
@@ -103,8 +103,8 @@ func (c *assigner) logHalted(ctx context.Context, a *agreement) {
 	}
 }
 
-// isPartOf reports whether the shared state already has this process's read sides and its number of shards.
-func (c *assigner) isPartOf(a *agreement) bool {
+// hasJoined reports whether the shared state already has this process's read sides and its number of shards.
+func (c *assigner) hasJoined(a *agreement) bool {
 	for id := range c.sides {
 		if !c.hasStarted(a, id) {
 			return false
@@ -129,7 +129,7 @@ func (c *assigner) join(ctx context.Context) (*agreement, error) {
 			mustWait = fmt.Errorf("process %q has %d shards, but this one has %d: the read sides wait until that process exits", other, a.Shards, c.cfg.Shards)
 		} else if a.Shards != c.cfg.Shards {
 			if a.Shards != 0 {
-				if err := c.leaveGeneration(ctx, a); err != nil {
+				if err := c.startNextGeneration(ctx, a); err != nil {
 					return false, err
 				}
 			}
@@ -158,9 +158,9 @@ func (r *ReadSides) notStarted(a *agreement, id string) error {
 	return fmt.Errorf("%w: %q; retry in a moment", errNotStarted, id)
 }
 
-// leaveGeneration prepares the shared state for a new number of shards. The new shards of each read side start where
-// its slowest old shard was, so that no event is missed. If any old shard is paused, all new shards are paused.
-func (r *ReadSides) leaveGeneration(ctx context.Context, a *agreement) error {
+// startNextGeneration prepares the shared state for a new number of shards. The new shards of each read side start
+// where its slowest old shard was, so that no event is missed. If any old shard is paused, all new shards are paused.
+func (r *ReadSides) startNextGeneration(ctx context.Context, a *agreement) error {
 	for id, side := range a.Sides {
 		paused, slowest := false, eventstore.End
 		for number := range a.Shards {

@@ -26,17 +26,17 @@ type checkpoints struct {
 	processes *processes
 	log       *slog.Logger // logs each message once a minute
 
-	mu   sync.Mutex
-	held map[string]string // maps each lease in use to the component of this process that has reserved it
-	owed map[string]bool   // the leases that this process has requested and not yet released
-	had  map[string]int64  // maps each lease ever requested to the connection on which we last checked its owner
+	mu         sync.Mutex
+	reserved   map[string]string // maps each lease in use to the component of this process that has reserved it
+	unreleased map[string]bool   // the leases that this process has requested and not yet released
+	checkedOn  map[string]int64  // maps each lease ever requested to the connection on which we last checked its owner
 }
 
 // These constants name the components of a process that compete for a lease.
 const (
-	partWorker  = "worker"
-	partManager = "manager"
-	partTidy    = "tidy"
+	componentWorker  = "worker"
+	componentManager = "manager"
+	componentCleanup = "tidy"
 )
 
 // record is a checkpoint and its lease, stored as a JSON event. The last event of the stream is the current record.
@@ -106,21 +106,21 @@ func (c *checkpoints) Acquire(ctx context.Context, name, owner string, _ time.Du
 }
 
 func (c *checkpoints) acquire(ctx context.Context, name, owner string) (*lease, error) {
-	var dead deadOwner
+	var suspect suspectedOwner
 	for {
 		if c.reserve(name, owner) {
-			l, err := c.tryAcquire(ctx, name, &dead)
+			l, err := c.tryAcquire(ctx, name, &suspect)
 			if l != nil {
-				l.part = owner
+				l.component = owner
 				return l, nil
 			}
-			c.forget(name, owner)
+			c.unreserve(name, owner)
 			if err != nil {
 				return nil, err
 			}
 		}
 
-		if err := pause.For(ctx, min(poll/5, c.processes.ttl/10)); err != nil {
+		if err := pause.For(ctx, min(pollInterval/5, c.processes.ttl/10)); err != nil {
 			return nil, err
 		}
 	}
@@ -131,54 +131,54 @@ func (c *checkpoints) reserve(name, owner string) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
-	if holder, ok := c.held[name]; ok && holder != owner {
+	if holder, ok := c.reserved[name]; ok && holder != owner {
 		return false
 	}
-	c.held[name] = owner
+	c.reserved[name] = owner
 	return true
 }
 
-// forget drops the in-memory claim on a lease, so that other components of this process can acquire it. Other processes
-// still have to wait until the lease is released in the event store.
-func (c *checkpoints) forget(name, owner string) {
+// unreserve drops the in-memory claim on a lease, so that other components of this process can acquire it. Other
+// processes still have to wait until the lease is released in the event store.
+func (c *checkpoints) unreserve(name, owner string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.held[name] == owner {
-		delete(c.held, name)
+	if c.reserved[name] == owner {
+		delete(c.reserved, name)
 	}
 }
 
-// owe records whether the event store may list this process as the owner of a lease, in which case we must release the
-// lease later. The caller must have reserved the lease.
-func (c *checkpoints) owe(name string, mayOwn bool) {
+// setUnreleased records whether the event store may list this process as the owner of a lease, in which case we must
+// release the lease later. The caller must have reserved the lease.
+func (c *checkpoints) setUnreleased(name string, mayOwn bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
 	if mayOwn {
-		c.owed[name], c.had[name] = true, connectionOf(c.client)
+		c.unreleased[name], c.checkedOn[name] = true, connectionOf(c.client)
 	} else {
-		delete(c.owed, name)
+		delete(c.unreleased, name)
 	}
 }
 
-// tidy releases the leases that this process may still own but no longer uses, for example after a failed release.
-// Otherwise, other processes would wait for these leases as long as this process is alive.
-func (c *checkpoints) tidy(ctx context.Context) error {
+// releaseUnused releases the leases that this process may still own but no longer uses, for example after a failed
+// release. Otherwise, other processes would wait for these leases as long as this process is alive.
+func (c *checkpoints) releaseUnused(ctx context.Context) error {
 	if err := c.findRestored(ctx); err != nil {
 		return err
 	}
 
 	c.mu.Lock()
-	owed := slices.Collect(maps.Keys(c.owed))
+	unreleased := slices.Collect(maps.Keys(c.unreleased))
 	c.mu.Unlock()
 
-	for _, name := range owed {
-		if !c.reserve(name, partTidy) {
+	for _, name := range unreleased {
+		if !c.reserve(name, componentCleanup) {
 			continue
 		}
 		err := c.free(ctx, name)
-		c.owe(name, err != nil)
-		c.forget(name, partTidy)
+		c.setUnreleased(name, err != nil)
+		c.unreserve(name, componentCleanup)
 		if err != nil {
 			return err
 		}
@@ -191,24 +191,24 @@ func (c *checkpoints) tidy(ctx context.Context) error {
 func (c *checkpoints) findRestored(ctx context.Context) error {
 	connection := connectionOf(c.client)
 	c.mu.Lock()
-	had := maps.Clone(c.had)
+	checkedOn := maps.Clone(c.checkedOn)
 	c.mu.Unlock()
 
-	for name, last := range had {
-		if last == connection || !c.reserve(name, partTidy) {
+	for name, last := range checkedOn {
+		if last == connection || !c.reserve(name, componentCleanup) {
 			continue
 		}
 
 		r, err := c.read(ctx, name)
 		if err == nil {
 			c.mu.Lock()
-			c.had[name] = connection
+			c.checkedOn[name] = connection
 			if r.Owner == c.processes.self.Name {
-				c.owed[name] = true
+				c.unreleased[name] = true
 			}
 			c.mu.Unlock()
 		}
-		c.forget(name, partTidy)
+		c.unreserve(name, componentCleanup)
 		if err != nil {
 			return err
 		}
@@ -237,9 +237,9 @@ func (c *checkpoints) free(ctx context.Context, name string) error {
 	}
 }
 
-// deadOwner tracks a lease whose owner may have crashed. We cannot take the lease at once, because the owner may be a
-// new process whose first heartbeat we have not read yet.
-type deadOwner struct {
+// suspectedOwner tracks a lease whose owner may have crashed. We cannot take the lease at once, because the owner may
+// be a new process whose first heartbeat we have not read yet.
+type suspectedOwner struct {
 	lease uuid.UUID
 	round int       // an owner that is still unknown after this many reads of the heartbeats is dead
 	since time.Time // when this process first saw the lease
@@ -247,27 +247,27 @@ type deadOwner struct {
 
 // usualHandover is how long we wait for a lease before logging a warning. A short wait is normal, because the previous
 // owner only notices at its next poll that it should hand the shard over.
-const usualHandover = 3 * poll
+const usualHandover = 3 * pollInterval
 
 // tryAcquire makes one attempt to take a lease in the event store. It returns nil and no error if another process holds
 // the lease, or if our own last heartbeat is too old.
-func (c *checkpoints) tryAcquire(ctx context.Context, name string, dead *deadOwner) (*lease, error) {
-	life, self, connection := c.processes.life(), c.processes.self.Name, connectionOf(c.client)
+func (c *checkpoints) tryAcquire(ctx context.Context, name string, suspect *suspectedOwner) (*lease, error) {
+	epoch, self, connection := c.processes.currentEpoch(), c.processes.self.Name, connectionOf(c.client)
 	r, err := c.read(ctx, name)
-	if err != nil || life == 0 {
+	if err != nil || epoch == 0 {
 		return nil, err
 	}
 
 	if r.Lease != uuid.Nil && r.Owner != self {
 		isAlive, isDead, round := c.processes.find(r.Owner)
-		if dead.lease != r.Lease {
+		if suspect.lease != r.Lease {
 			// Only a heartbeat read that starts after this point can prove the owner dead. One read may already be
 			// running, so wait for two.
-			*dead = deadOwner{r.Lease, round + 2, time.Now()}
+			*suspect = suspectedOwner{r.Lease, round + 2, time.Now()}
 		}
-		mayBeNew := !isDead && round < dead.round
+		mayBeNew := !isDead && round < suspect.round
 		if isAlive || mayBeNew {
-			if time.Since(dead.since) > usualHandover {
+			if time.Since(suspect.since) > usualHandover {
 				c.log.LogAttrs(ctx, slog.LevelWarn, "read side is waiting for a lease held by another process",
 					slog.String("lease", name), slog.String("process", r.Owner))
 			}
@@ -276,22 +276,22 @@ func (c *checkpoints) tryAcquire(ctx context.Context, name string, dead *deadOwn
 	}
 
 	r.Lease, r.Owner = uuid.New(), self
-	c.owe(name, true)
+	c.setUnreleased(name, true)
 	if err := c.replace(ctx, name, &r); err != nil {
 		if errors.Is(err, eventstore.ErrWrongExpectedVersion) {
 			err = nil // another process was faster
 		}
 		return nil, err
 	}
-	return &lease{checkpoints: c, name: name, life: life, connection: connection, last: r}, nil
+	return &lease{checkpoints: c, name: name, epoch: epoch, connection: connection, last: r}, nil
 }
 
 // lease gives this process the exclusive right to update one checkpoint.
 type lease struct {
 	*checkpoints
-	name string
-	part string // the component of this process that holds the lease
-	life int    // a number that changes if this process seems dead; the lease is valid only while it is unchanged
+	name      string
+	component string // the component of this process that holds the lease
+	epoch     int    // a number that changes if this process seems dead; the lease is valid only while it is unchanged
 
 	connection int64 // the number of the client connection on which the lease was acquired
 
@@ -302,8 +302,8 @@ type lease struct {
 // Renew checks that the lease is still valid. It sends no request, because the process's heartbeats renew all leases.
 // It returns ErrFenced if other processes may have considered this process dead since it acquired the lease.
 func (l *lease) Renew(context.Context) error {
-	switch l.processes.life() {
-	case l.life:
+	switch l.processes.currentEpoch() {
+	case l.epoch:
 		return nil
 	case 0:
 		return errors.New("this process has not renewed its lease recently")
@@ -332,8 +332,8 @@ func (l *lease) Save(ctx context.Context, _ string, at eventstore.Checkpoint) er
 // Release frees the lease and keeps the checkpoint. A failed release is retried in the background.
 func (l *lease) Release(ctx context.Context) error {
 	err := l.update(ctx, func(r *record) { r.Lease, r.Owner = uuid.Nil, "" })
-	l.owe(l.name, err != nil)
-	l.forget(l.name, l.part)
+	l.setUnreleased(l.name, err != nil)
+	l.unreserve(l.name, l.component)
 	return err
 }
 

@@ -19,7 +19,7 @@ func checkpointsOf(t *testing.T, srv *eventstoretest.Server, process string) *ch
 	t.Helper()
 	r, err := New(srv.Client(t), Config{Service: "bank", Process: process})
 	require.NoError(t, err)
-	r.processes.lives, r.processes.aliveBy, r.processes.dead["dead"] = 1, time.Now().Add(time.Hour), true
+	r.processes.epoch, r.processes.aliveUntil, r.processes.dead["dead"] = 1, time.Now().Add(time.Hour), true
 	return r.checkpoints
 }
 
@@ -42,7 +42,7 @@ func TestAProcessKeepsNoLeaseWithoutAWorker(t *testing.T) {
 	for name, end := range map[string]func(t *testing.T, srv *eventstoretest.Server, dead, c *checkpoints){
 		"the request for the lease of a dead process arrives late": func(t *testing.T, srv *eventstoretest.Server, dead, c *checkpoints) {
 			t.Helper()
-			_, err := dead.Acquire(t.Context(), "shard", partWorker, 0)
+			_, err := dead.Acquire(t.Context(), "shard", componentWorker, 0)
 			require.NoError(t, err)
 			var late messages.Append
 			srv.Intercept(func(f *eventstoretest.Frame) eventstoretest.Fault {
@@ -51,24 +51,24 @@ func TestAProcessKeepsNoLeaseWithoutAWorker(t *testing.T) {
 				}
 				return eventstoretest.Pass
 			})
-			_, err = c.Acquire(briefly(t), "shard", partWorker, 0)
+			_, err = c.Acquire(briefly(t), "shard", componentWorker, 0)
 			require.ErrorIs(t, err, context.DeadlineExceeded)
-			require.NoError(t, c.tidy(t.Context()))
+			require.NoError(t, c.releaseUnused(t.Context()))
 			_, err = dead.client.AppendOne(t.Context(), late.Stream, eventstore.ExpectedVersion(late.Expected),
 				eventstore.EventData{Type: "checkpoint", Data: late.Events[0].Data})
 			require.ErrorIs(t, err, eventstore.ErrWrongExpectedVersion)
 		},
 		"the worker ends while the process is not sure that it is alive": func(t *testing.T, _ *eventstoretest.Server, _, c *checkpoints) {
 			t.Helper()
-			_, err := c.Acquire(t.Context(), "shard", partWorker, 0)
+			_, err := c.Acquire(t.Context(), "shard", componentWorker, 0)
 			require.NoError(t, err)
-			c.processes.aliveBy = time.Now()
-			_, err = c.Acquire(briefly(t), "shard", partWorker, 0)
+			c.processes.aliveUntil = time.Now()
+			_, err = c.Acquire(briefly(t), "shard", componentWorker, 0)
 			require.ErrorIs(t, err, context.DeadlineExceeded)
 		},
 		"a read fails after a conflict": func(t *testing.T, srv *eventstoretest.Server, dead, c *checkpoints) {
 			t.Helper()
-			lease, err := c.Acquire(t.Context(), "shard", partWorker, 0)
+			lease, err := c.Acquire(t.Context(), "shard", componentWorker, 0)
 			require.NoError(t, err)
 			require.NoError(t, dead.free(t.Context(), "shard"))
 			reads := 0
@@ -89,11 +89,11 @@ func TestAProcessKeepsNoLeaseWithoutAWorker(t *testing.T) {
 				srv := eventstoretest.Run(t, eventstoretest.InMemory())
 				c := checkpointsOf(t, srv, "alive")
 				end(t, srv, checkpointsOf(t, srv, "dead"), c)
-				require.NoError(t, c.tidy(t.Context()))
+				require.NoError(t, c.releaseUnused(t.Context()))
 				r, err := c.read(t.Context(), "shard")
 				require.NoError(t, err)
 				require.NotEqual(t, "alive", r.Owner)
-				require.Empty(t, c.owed)
+				require.Empty(t, c.unreleased)
 			})
 		})
 	}
@@ -103,15 +103,15 @@ func TestALostLeaseStaysLost(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		srv := eventstoretest.Run(t, eventstoretest.InMemory())
 		dead, c := checkpointsOf(t, srv, "dead"), checkpointsOf(t, srv, "alive")
-		lost, err := dead.Acquire(t.Context(), "shard", partWorker, 0)
+		lost, err := dead.Acquire(t.Context(), "shard", componentWorker, 0)
 		require.NoError(t, err)
-		lease, err := c.Acquire(t.Context(), "shard", partWorker, 0)
+		lease, err := c.Acquire(t.Context(), "shard", componentWorker, 0)
 		require.NoError(t, err)
 		for range 2 {
 			require.ErrorIs(t, lost.Save(t.Context(), "shard", eventstore.Start), listener.ErrFenced)
 		}
 		require.ErrorIs(t, lost.Release(t.Context()), listener.ErrFenced)
-		require.NoError(t, dead.tidy(t.Context()))
+		require.NoError(t, dead.releaseUnused(t.Context()))
 		requireOwner(t, c, "alive")
 		require.NoError(t, lease.Release(t.Context()))
 		requireOwner(t, c, "")

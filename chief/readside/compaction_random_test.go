@@ -55,10 +55,10 @@ type modelSide struct {
 	process *process // nil while it does not run
 	client  *eventstore.Client
 
-	mu       sync.Mutex
-	refusing bool
-	ever     map[string]bool // the events that it has handled, such as "ann 3"
-	done     map[string]bool // those that it has handled since its last restart, or that were removed before
+	mu        sync.Mutex
+	rejecting bool
+	ever      map[string]bool // the events that it has handled, such as "ann 3"
+	done      map[string]bool // those that it has handled since its last restart, or that were removed before
 }
 
 func (s *modelSide) handle(_ context.Context, r *chiefpb.HandleReadSideRequest) error {
@@ -66,17 +66,17 @@ func (s *modelSide) handle(_ context.Context, r *chiefpb.HandleReadSideRequest) 
 	defer s.mu.Unlock()
 	revision := r.GetMeta().GetRevisionNumber()
 	name := fmt.Sprint(r.GetMeta().GetEntityId(), " ", revision)
-	if s.refusing && revision%3 == 0 {
-		return errRefused
+	if s.rejecting && revision%3 == 0 {
+		return errRejected
 	}
 	s.ever[name], s.done[name] = true, true
 	return nil
 }
 
-func (s *modelSide) refuse(yes bool) {
+func (s *modelSide) reject(yes bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.refusing = yes
+	s.rejecting = yes
 }
 
 func newWorld(t *testing.T, seed uint64) *world {
@@ -84,7 +84,7 @@ func newWorld(t *testing.T, seed uint64) *world {
 	w := &world{t: t, random: rand.New(rand.NewPCG(seed, 0)), srv: run(t), shards: 2, last: make(map[string]uint32)} // #nosec G404 -- not a secret
 	w.client, w.keep = w.srv.Client(t), 1+w.random.IntN(3)
 	for i, policy := range []readside.Policy{readside.Skip, []readside.Policy{readside.Retry, readside.Stop}[seed%2]} {
-		s := &modelSide{ever: make(map[string]bool), done: make(map[string]bool), refusing: i == 0}
+		s := &modelSide{ever: make(map[string]bool), done: make(map[string]bool), rejecting: i == 0}
 		s.Side = readside.Side{ID: fmt.Sprint("side", i), Handler: s.handle, OnFailure: policy}
 		w.sides = append(w.sides, s)
 		w.run(s)
@@ -118,14 +118,14 @@ func (w *world) act() {
 	id, n := ids(4)[w.random.IntN(4)], 1+w.random.IntN(4)
 	events(w.t, w.client, n, id)
 	w.last[id] += uint32(n)
-	ctx, cancel := context.WithTimeout(w.t.Context(), patience)
+	ctx, cancel := context.WithTimeout(w.t.Context(), waitTimeout)
 	defer cancel()
 	s, shard := w.sides[w.random.IntN(len(w.sides))], w.random.IntN(w.shards+1)-1
 	switch action := w.random.IntN(20); {
 	case s.process == nil && action >= 10:
 		w.run(s)
 	case action < 2:
-		s.refuse(action == 0)
+		s.reject(action == 0)
 	case action < 4:
 		w.end(s, action == 2)
 	case action < 6:
@@ -144,7 +144,7 @@ func (w *world) act() {
 		}
 		w.run(s)
 	case action == 9:
-		s.refuse(false)
+		s.reject(false)
 	case action < 12:
 		_ = s.process.Pause(ctx, s.ID, shard)
 	case action < 16:
@@ -198,7 +198,7 @@ func (w *world) check() {
 
 func (w *world) finish() {
 	for _, s := range w.sides {
-		s.refuse(false)
+		s.reject(false)
 		w.run(s)
 	}
 	time.Sleep(10 * time.Second) // until crashed processes are dead

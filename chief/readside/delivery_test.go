@@ -80,19 +80,19 @@ func TestEachEntityIDReachesTheHandlers(t *testing.T) {
 		}
 		var mu sync.Mutex
 		var got []string
-		note := func(header string) {
+		record := func(header string) {
 			mu.Lock()
 			defer mu.Unlock()
 			got = append(got, header)
 		}
-		late := received{fail: func(string) error { return errRefused }}
+		late := received{fail: func(string) error { return errRejected }}
 		p := start(t, client, readside.Config{Shards: 1, Sides: []readside.Side{
 			{ID: "grpc", Handler: overGRPC(t, func(ctx context.Context) error {
-				note(metadata.ValueFromIncomingContext(ctx, "x-cos-entity-id")[0])
+				record(metadata.ValueFromIncomingContext(ctx, "x-cos-entity-id")[0])
 				return nil
 			})},
 			{ID: "http", Handler: overHTTP(t, func(w http.ResponseWriter, r *http.Request) {
-				note(r.Header.Get("X-Cos-Entity-Id"))
+				record(r.Header.Get("X-Cos-Entity-Id"))
 				_, _ = io.WriteString(w, `{"successful":true}`)
 			})},
 			{ID: "late", Handler: late.handle, OnFailure: readside.Skip},
@@ -174,7 +174,7 @@ type statusError struct{ text string }
 func (e *statusError) Error() string              { return e.text }
 func (e *statusError) GRPCStatus() *status.Status { return status.New(codes.InvalidArgument, e.text) }
 
-func TestAPolicyAppliesOnlyToARefusal(t *testing.T) {
+func TestAPolicyAppliesOnlyToARejection(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var sides []readside.Side
 		want := make(map[string]outcome)
@@ -216,7 +216,7 @@ func TestAPolicyAppliesOnlyToARefusal(t *testing.T) {
 				add(o, code.String(), overGRPC(t, func(context.Context) error { return status.Error(code, "no") }))
 			}
 		}
-		add(skipped, "after-headers", overGRPC(t, func(ctx context.Context) error { return errors.Join(grpc.SendHeader(ctx, nil), errRefused) }))
+		add(skipped, "after-headers", overGRPC(t, func(ctx context.Context) error { return errors.Join(grpc.SendHeader(ctx, nil), errRejected) }))
 		for _, proxy := range []http.HandlerFunc{
 			reply(200, "<html>"), reply(302, ""), reply(400, "no"), reply(500, "no"), reply(200, "", "Content-Type", "application/grpc"),
 			func(w http.ResponseWriter, _ *http.Request) { // the reply breaks off
@@ -235,7 +235,7 @@ func TestAPolicyAppliesOnlyToARefusal(t *testing.T) {
 			t.Cleanup(func() { require.NoError(t, conn.Close()) })
 			add(waits, "grpc-proxy", readside.RemoteHandler(conn))
 		}
-		add(waits, "slow", func(ctx context.Context, _ *chiefpb.HandleReadSideRequest) error { <-ctx.Done(); return errRefused })
+		add(waits, "slow", func(ctx context.Context, _ *chiefpb.HandleReadSideRequest) error { <-ctx.Done(); return errRejected })
 		add(skipped, "panic", func(context.Context, *chiefpb.HandleReadSideRequest) error { panic(context.Canceled) })
 		var noStatus *statusError
 		add(skipped, "nil-status", func(context.Context, *chiefpb.HandleReadSideRequest) error {

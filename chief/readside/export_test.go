@@ -2,4 +2,4 @@ package readside
 
 import "time"
 
-func init() { replayWait = 50 * time.Millisecond }
+func init() { replayDelay = 50 * time.Millisecond }

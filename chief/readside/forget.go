@@ -28,7 +28,7 @@ func (r *ReadSides) Forget(ctx context.Context, id string) error {
 	}
 
 	var a *agreement
-	if err := limited(ctx, func(ctx context.Context) (err error) { a, err = r.control.read(ctx); return err }); err != nil {
+	if err := withReplyTimeout(ctx, func(ctx context.Context) (err error) { a, err = r.control.read(ctx); return err }); err != nil {
 		return err
 	}
 	if a.Sides[id] == nil {
@@ -64,9 +64,9 @@ func (r *ReadSides) waitUntilUnused(ctx context.Context, id string) error {
 
 	users := make(map[string]time.Time) // the last heartbeat of each process with this read side, in server time
 	var newest time.Time
-	next, began := int64(0), time.Now()
+	next, start := int64(0), time.Now()
 	for isFirst := true; ; isFirst = false {
-		isOver := time.Since(began) > r.cfg.LeaseTTL
+		isOver := time.Since(start) > r.cfg.LeaseTTL
 		for e, err := range r.client.ReadStream(ctx, r.processes.stream, eventstore.At(next), eventstore.RawLinks(), eventstore.RequireLeader(true)) {
 			if errors.Is(err, eventstore.ErrStreamNotFound) {
 				break
@@ -88,11 +88,11 @@ func (r *ReadSides) waitUntilUnused(ctx context.Context, id string) error {
 			}
 		}
 
-		maps.DeleteFunc(users, func(_ string, said time.Time) bool { return newest.Sub(said) > r.cfg.LeaseTTL })
+		maps.DeleteFunc(users, func(_ string, sentAt time.Time) bool { return newest.Sub(sentAt) > r.cfg.LeaseTTL })
 		if len(users) == 0 || isOver {
 			return nil
 		}
-		if err := pause.For(ctx, min(poll, r.cfg.LeaseTTL/10)); err != nil {
+		if err := pause.For(ctx, min(pollInterval, r.cfg.LeaseTTL/10)); err != nil {
 			return fmt.Errorf("wait until no process is running the read side %q: %w", id, err)
 		}
 	}

@@ -30,7 +30,7 @@ func RemoteHandler(conn grpc.ClientConnInterface) Handler {
 		var header, trailer metadata.MD // both stay empty unless a gRPC server replies
 		err := conn.Invoke(ctx, "/chief_of_state.v1.ReadSideHandlerService/HandleReadSide", r, &response, grpc.Header(&header), grpc.Trailer(&trailer))
 		if err != nil {
-			return unlessFromHandler(err, len(header)+len(trailer) > 0)
+			return unavailableUnlessFromHandler(err, len(header)+len(trailer) > 0)
 		}
 
 		if !response.GetSuccessful() {

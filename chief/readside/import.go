@@ -46,7 +46,7 @@ func Import(ctx context.Context, client *eventstore.Client, cfg Config, sides ma
 			return false, nil
 		}
 		if a.Shards != 0 {
-			if err := r.leaveGeneration(ctx, a); err != nil {
+			if err := r.startNextGeneration(ctx, a); err != nil {
 				return false, err
 			}
 		}

@@ -31,8 +31,8 @@ func TestMain(m *testing.M) {
 	goleak.VerifyTestMain(m)
 }
 
-// patience is how long the tests wait in virtual time for something that takes a second or two.
-const patience = 30 * time.Second
+// waitTimeout is how long the tests wait in virtual time for something that takes a second or two.
+const waitTimeout = 30 * time.Second
 
 // run starts an embedded server in memory, for a test in virtual time.
 func run(t *testing.T) *eventstoretest.Server {
@@ -79,13 +79,13 @@ type received struct {
 	fail   func(name string) error
 }
 
-var errRefused = errors.New("the database refuses the event")
+var errRejected = errors.New("the database refuses the event")
 
-// failFor returns a function for received.fail that refuses some events, such as "ann 3".
+// failFor returns a function for received.fail that rejects some events, such as "ann 3".
 func failFor(names ...string) func(string) error {
 	return func(name string) error {
 		if slices.Contains(names, name) {
-			return errRefused
+			return errRejected
 		}
 		return nil
 	}
@@ -129,7 +129,7 @@ func (r *received) clear() {
 // until waits until an entity has these revisions.
 func (r *received) until(t *testing.T, id string, want ...uint32) {
 	t.Helper()
-	deadline := time.Now().Add(patience)
+	deadline := time.Now().Add(waitTimeout)
 	for !slices.Equal(want, r.of(id)) && time.Now().Before(deadline) {
 		time.Sleep(10 * time.Millisecond)
 	}
@@ -139,7 +139,7 @@ func (r *received) until(t *testing.T, id string, want ...uint32) {
 // upTo waits until the last revision of an entity that was received is last, and returns all of them.
 func (r *received) upTo(t *testing.T, id string, last uint32) (got []uint32) {
 	t.Helper()
-	for deadline := time.Now().Add(patience); ; time.Sleep(10 * time.Millisecond) {
+	for deadline := time.Now().Add(waitTimeout); ; time.Sleep(10 * time.Millisecond) {
 		if got = r.of(id); len(got) > 0 && got[len(got)-1] == last {
 			return got
 		}

@@ -59,9 +59,9 @@ func (r *ReadSides) change(ctx context.Context, shards []shard, change func(*sid
 			return false, r.notStarted(a, shards[0].side)
 		}
 		for _, s := range shards {
-			about := a.of(s)
-			change(a.Sides[s.side], &about)
-			a.set(s, about)
+			state := a.of(s)
+			change(a.Sides[s.side], &state)
+			a.set(s, state)
 		}
 		return true, nil
 	})
@@ -75,14 +75,14 @@ func (r *ReadSides) Pause(ctx context.Context, id string, number int) error {
 		return err
 	}
 
-	a, err := r.change(ctx, shards, func(_ *sideAgreement, about *shardAgreement) { about.Paused = true })
+	a, err := r.change(ctx, shards, func(_ *sideAgreement, state *shardAgreement) { state.Paused = true })
 	if err != nil {
 		return err
 	}
 
 	// A worker holds its shard's lease while it handles events, so getting the lease proves that it has stopped.
 	for _, s := range shards {
-		lease, err := r.checkpoints.Acquire(ctx, checkpointName(a, s), partManager, 0)
+		lease, err := r.checkpoints.Acquire(ctx, checkpointName(a, s), componentManager, 0)
 		if err != nil {
 			return fmt.Errorf("wait until shard %d is paused: %w", s.number, err)
 		}
@@ -99,8 +99,8 @@ func (r *ReadSides) Resume(ctx context.Context, id string, number int) error {
 		return err
 	}
 
-	_, err = r.change(ctx, shards, func(side *sideAgreement, about *shardAgreement) {
-		about.Paused, about.Stopped = false, false
+	_, err = r.change(ctx, shards, func(side *sideAgreement, state *shardAgreement) {
+		state.Paused, state.Stopped = false, false
 		side.Resumes++
 	})
 	return err
@@ -115,8 +115,8 @@ func (r *ReadSides) Restart(ctx context.Context, id string, number int) error {
 			return err
 		}
 	}
-	return r.move(ctx, id, number, func(side *sideAgreement, about *shardAgreement) {
-		about.Restart, about.End = true, false
+	return r.move(ctx, id, number, func(side *sideAgreement, state *shardAgreement) {
+		state.Restart, state.End = true, false
 		side.Restarting = side.Restarting && number != AllShards
 	})
 }
@@ -124,7 +124,7 @@ func (r *ReadSides) Restart(ctx context.Context, id string, number int) error {
 // MoveToEnd moves one shard, or [AllShards], to the end of the log, so that the handler receives only events that are
 // stored from now on. Use it for a read model that already has the earlier ones. A paused shard stays paused.
 func (r *ReadSides) MoveToEnd(ctx context.Context, id string, number int) error {
-	return r.move(ctx, id, number, func(_ *sideAgreement, about *shardAgreement) { about.Restart, about.End = false, true })
+	return r.move(ctx, id, number, func(_ *sideAgreement, state *shardAgreement) { state.Restart, state.End = false, true })
 }
 
 // move stores a request to move the checkpoints of the selected shards, and waits until it has been carried out.
@@ -139,7 +139,7 @@ func (r *ReadSides) move(ctx context.Context, id string, number int, change func
 		return err
 	}
 
-	return r.waitUntil(ctx, shards, func(about shardAgreement) bool { return !about.Restart && !about.End })
+	return r.waitUntil(ctx, shards, func(state shardAgreement) bool { return !state.Restart && !state.End })
 }
 
 // Skip moves one shard, or [AllShards], past its failing event without calling the handler, and returns once that has
@@ -155,9 +155,9 @@ func (r *ReadSides) Skip(ctx context.Context, id string, number int) error {
 	_, err = r.update(ctx, func(a *agreement) (bool, error) {
 		failing = nil
 		for _, s := range shards {
-			if about := a.of(s); about.Failure != nil && about.Failure.Entity != "" {
-				about.Skip = fmt.Sprintf("%d@%s-%s", about.Failure.Revision-1, r.cfg.Service, about.Failure.Entity)
-				a.set(s, about)
+			if state := a.of(s); state.Failure != nil && state.Failure.Entity != "" {
+				state.Skip = fmt.Sprintf("%d@%s-%s", state.Failure.Revision-1, r.cfg.Service, state.Failure.Entity)
+				a.set(s, state)
 				failing = append(failing, s)
 			}
 		}
@@ -171,28 +171,29 @@ func (r *ReadSides) Skip(ctx context.Context, id string, number int) error {
 	}
 
 	r.workers.Wake()
-	return r.waitUntil(ctx, failing, func(about shardAgreement) bool { return about.Skip == "" })
+	return r.waitUntil(ctx, failing, func(state shardAgreement) bool { return state.Skip == "" })
 }
 
-// replyLimit is how long an operator's command waits for the event store to respond.
-const replyLimit = 5 * time.Second
+// replyTimeout is how long an operator's command waits for the event store to respond.
+const replyTimeout = 5 * time.Second
 
 var errNoReply = errors.New("the event store did not respond")
 
-// limited calls do with a short timeout, so that an operator gets a clear error if the event store does not respond.
-func limited(ctx context.Context, do func(context.Context) error) error {
-	short, cancel := context.WithTimeout(ctx, replyLimit)
+// withReplyTimeout calls do with a short timeout, so that an operator gets a clear error if the event store does not
+// respond.
+func withReplyTimeout(ctx context.Context, do func(context.Context) error) error {
+	short, cancel := context.WithTimeout(ctx, replyTimeout)
 	defer cancel()
 	err := do(short)
 	if err != nil && short.Err() != nil && ctx.Err() == nil {
-		return fmt.Errorf("%w within %v: %w", errNoReply, replyLimit, err)
+		return fmt.Errorf("%w within %v: %w", errNoReply, replyTimeout, err)
 	}
 	return err
 }
 
 // update changes the state that all processes share. It has a short timeout, because an operator is waiting.
 func (r *ReadSides) update(ctx context.Context, change func(*agreement) (bool, error)) (a *agreement, err error) {
-	err = limited(ctx, func(ctx context.Context) error {
+	err = withReplyTimeout(ctx, func(ctx context.Context) error {
 		a, err = r.control.update(ctx, change)
 		return err
 	})
@@ -246,7 +247,7 @@ func (r *ReadSides) Replay(ctx context.Context, id string) (handled, failed int,
 		return 0, 0, fmt.Errorf("%w: %q", ErrUnknownReadSide, id)
 	}
 
-	lease, err := r.checkpoints.Acquire(ctx, id+"~replay", partManager+uuid.NewString(), 0)
+	lease, err := r.checkpoints.Acquire(ctx, id+"~replay", componentManager+uuid.NewString(), 0)
 	if err != nil {
 		return 0, 0, fmt.Errorf("wait for another replay of %q: %w", id, err)
 	}

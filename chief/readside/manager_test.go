@@ -33,7 +33,7 @@ func (p *process) shardOf(t *testing.T, id string) *chiefpb.Shard {
 
 func (p *process) untilState(t *testing.T, id string, want chiefpb.Shard_State) *chiefpb.Shard {
 	t.Helper()
-	deadline := time.Now().Add(patience)
+	deadline := time.Now().Add(waitTimeout)
 	for p.shardOf(t, id).GetState() != want && time.Now().Before(deadline) {
 		time.Sleep(50 * time.Millisecond)
 	}
@@ -60,7 +60,7 @@ func TestPolicies(t *testing.T) {
 						return nil
 					}
 					calls.Add(1)
-					return errRefused
+					return errRejected
 				}}
 				p := start(t, client, readside.Config{Sides: []readside.Side{{ID: "accounts", Handler: got.handle, OnFailure: policy}}})
 				got.until(t, "bob", 1, 2, 3)
@@ -73,7 +73,7 @@ func TestPolicies(t *testing.T) {
 				}
 				if !skips {
 					require.Equal(t, []uint32{1}, got.of("ann"))
-					require.Equal(t, errRefused.Error(), s.GetLastError())
+					require.Equal(t, errRejected.Error(), s.GetLastError())
 					require.Equal(t, "ann", s.GetFailingEntityId())
 					require.Equal(t, uint32(2), s.GetFailingRevision())
 					require.NotNil(t, s.GetWaitingSince())
@@ -89,7 +89,7 @@ func TestPolicies(t *testing.T) {
 				require.Len(t, skipped, 1)
 				require.Equal(t, "ann", skipped[0].GetEntityId())
 				require.Equal(t, uint32(2), skipped[0].GetRevisionNumber())
-				require.Equal(t, errRefused.Error(), skipped[0].GetError())
+				require.Equal(t, errRejected.Error(), skipped[0].GetError())
 				handled, failed, err := p.Replay(t.Context(), "accounts")
 				require.NoError(t, err)
 				require.Equal(t, []int{0, 1}, []int{handled, failed})
@@ -317,7 +317,7 @@ func TestSkipWhilePaused(t *testing.T) {
 			for _, s := range list {
 				require.Equal(c, chiefpb.Shard_STATE_PAUSED, s.GetState())
 			}
-		}, patience, 50*time.Millisecond)
+		}, waitTimeout, 50*time.Millisecond)
 		require.Equal(t, []uint32{1}, got.of("ann"))
 		require.NoError(t, p.Resume(t.Context(), "accounts", readside.AllShards))
 		got.until(t, "ann", 1, 3)

@@ -28,15 +28,15 @@ type processes struct {
 	// Only the code that sends and reads heartbeats uses these fields, so they need no lock.
 	next      int64     // the event number of the next heartbeat to read
 	unapplied []process // heartbeats that were read but not applied yet, kept in case the read fails halfway
-	said      time.Time // when this process started to send its last successful heartbeat
+	lastSent  time.Time // when this process started to send its last successful heartbeat
 
-	mu      sync.Mutex // guards the fields below
-	alive   map[string]process
-	dead    map[string]bool // the processes that have exited or stopped sending heartbeats
-	err     error           // why the last attempt to send and read heartbeats failed, or nil
-	rounds  int             // how often the heartbeats have been read successfully
-	lives   int             // increases each time this process comes alive: at startup, and after it seemed dead
-	aliveBy time.Time       // no other process considers this process dead before this time
+	mu         sync.Mutex // guards the fields below
+	alive      map[string]process
+	dead       map[string]bool // the processes that have exited or stopped sending heartbeats
+	err        error           // why the last attempt to send and read heartbeats failed, or nil
+	rounds     int             // how often the heartbeats have been read successfully
+	epoch      int             // increases each time this process comes alive: at startup, and after it seemed dead
+	aliveUntil time.Time       // no other process considers this process dead before this time
 }
 
 // process is the JSON payload of a heartbeat. It describes the process that sent it.
@@ -46,7 +46,7 @@ type process struct {
 	Shards int      `json:"shards"`
 	Ended  bool     `json:"ended,omitempty"`
 
-	heard    time.Time // when the heartbeat was sent
+	sentAt   time.Time // when the heartbeat was sent
 	isLogged bool      // we have already warned that the next heartbeat is overdue
 }
 
@@ -67,7 +67,7 @@ func (p *processes) run(ctx context.Context, notify func()) {
 		if err == nil {
 			p.logWaits(ctx)
 		}
-		_ = pause.For(ctx, min(poll, p.ttl/10))
+		_ = pause.For(ctx, min(pollInterval, p.ttl/10))
 	}
 }
 
@@ -79,7 +79,7 @@ func (p *processes) logWaits(ctx context.Context) {
 	p.mu.Lock()
 	isFirst := p.rounds == 1
 	for name, other := range p.alive {
-		isLate := time.Since(other.heard) > p.ttl/3*2
+		isLate := time.Since(other.sentAt) > p.ttl/3*2
 		if name != p.self.Name && !other.isLogged && (isFirst || isLate) {
 			other.isLogged = isLate
 			p.alive[name] = other
@@ -90,17 +90,17 @@ func (p *processes) logWaits(ctx context.Context) {
 
 	log := p.client.Logger()
 	for _, other := range others {
-		about := []slog.Attr{slog.String("process", other.Name), slog.String("lease_ends_in", time.Until(other.heard.Add(p.ttl)).Round(p.ttl/100).String())}
+		attrs := []slog.Attr{slog.String("process", other.Name), slog.String("lease_ends_in", time.Until(other.sentAt.Add(p.ttl)).Round(p.ttl/100).String())}
 		if other.isLogged {
-			log.LogAttrs(ctx, slog.LevelWarn, "a process has not renewed its lease; its read side shards wait until the lease expires", about...)
+			log.LogAttrs(ctx, slog.LevelWarn, "a process has not renewed its lease; its read side shards wait until the lease expires", attrs...)
 		} else {
-			log.LogAttrs(ctx, slog.LevelInfo, "another process holds a read side lease; if it has crashed, its shards wait until the lease expires", about...)
+			log.LogAttrs(ctx, slog.LevelInfo, "another process holds a read side lease; if it has crashed, its shards wait until the lease expires", attrs...)
 		}
 	}
 }
 
-// problem returns the error of the last attempt to send and read heartbeats, or nil if it succeeded.
-func (p *processes) problem() error {
+// lastError returns the error of the last attempt to send and read heartbeats, or nil if it succeeded.
+func (p *processes) lastError() error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.err
@@ -109,16 +109,16 @@ func (p *processes) problem() error {
 // refresh sends a heartbeat if one is due, and reads all new heartbeats. It reports whether a process has joined or
 // left.
 func (p *processes) refresh(ctx context.Context) (changed bool, err error) {
-	if now := time.Now(); now.Sub(p.said) >= p.ttl/3 {
-		if err := p.say(ctx, false); err != nil {
+	if now := time.Now(); now.Sub(p.lastSent) >= p.ttl/3 {
+		if err := p.sendHeartbeat(ctx, false); err != nil {
 			return false, err
 		}
-		p.said = now
+		p.lastSent = now
 		p.mu.Lock()
-		if time.Now().After(p.aliveBy) {
-			p.lives++
+		if time.Now().After(p.aliveUntil) {
+			p.epoch++
 		}
-		p.aliveBy = now.Add(p.ttl)
+		p.aliveUntil = now.Add(p.ttl)
 		p.mu.Unlock()
 	}
 
@@ -131,13 +131,13 @@ func (p *processes) refresh(ctx context.Context) (changed bool, err error) {
 		// Ignore events that are not heartbeats, because another program may write to the stream.
 		var other process
 		if json.Unmarshal(e.Event.Data, &other) == nil && other.Name != "" {
-			other.heard = e.Event.Created
+			other.sentAt = e.Event.Created
 			other.Ended = other.Ended || p.isExclusive && other.Name != p.self.Name
 			p.unapplied = append(p.unapplied, other)
 		}
 	}
 
-	heard := p.unapplied
+	heartbeats := p.unapplied
 	p.unapplied = nil
 
 	now := time.Now()
@@ -145,11 +145,11 @@ func (p *processes) refresh(ctx context.Context) (changed bool, err error) {
 	defer p.mu.Unlock()
 	p.rounds++
 
-	for _, other := range heard {
+	for _, other := range heartbeats {
 		// Convert the server's timestamp to our clock by treating the newest heartbeat as sent just now. This keeps the
 		// old heartbeats that we read at startup from looking fresh.
-		newest := heard[len(heard)-1].heard
-		other.heard = now.Add(min(0, other.heard.Sub(newest)))
+		newest := heartbeats[len(heartbeats)-1].sentAt
+		other.sentAt = now.Add(min(0, other.sentAt.Sub(newest)))
 		_, isKnown := p.alive[other.Name]
 		changed = changed || isKnown == other.Ended
 		p.alive[other.Name] = other
@@ -157,7 +157,7 @@ func (p *processes) refresh(ctx context.Context) (changed bool, err error) {
 	}
 
 	for name, other := range p.alive {
-		if other.Ended || now.Sub(other.heard) > p.ttl {
+		if other.Ended || now.Sub(other.sentAt) > p.ttl {
 			delete(p.alive, name)
 			p.dead[name] = true
 			changed = true
@@ -169,8 +169,9 @@ func (p *processes) refresh(ctx context.Context) (changed bool, err error) {
 	return changed, nil
 }
 
-// say appends a heartbeat for this process. If ended is true, the heartbeat announces that the process is exiting.
-func (p *processes) say(ctx context.Context, ended bool) error {
+// sendHeartbeat appends a heartbeat for this process. If ended is true, the heartbeat announces that the process is
+// exiting.
+func (p *processes) sendHeartbeat(ctx context.Context, ended bool) error {
 	self := p.self
 	self.Ended = ended
 	written, err := p.client.AppendOne(ctx, p.stream, eventstore.Any, eventstore.JSONEvent("process", self))
@@ -181,21 +182,22 @@ func (p *processes) say(ctx context.Context, ended bool) error {
 			"the event store has lost events, for example through a restored backup; read models may still reflect them", slog.String("stream", p.stream))
 	}
 
-	if err == nil && (p.said.IsZero() || written.Last%keptValues == 0) {
+	if err == nil && (p.lastSent.IsZero() || written.Last%keptValues == 0) {
 		bookkeeping.Limit(ctx, p.client, p.stream, 1000)
 	}
 	return err
 }
 
-// life returns this process's liveness epoch, a number that changes whenever other processes may have considered it
-// dead. It returns 0 if the last heartbeat expires in less than half of the ttl, so that leases are unsafe to use.
-func (p *processes) life() int {
+// currentEpoch returns this process's liveness epoch, a number that changes whenever other processes may have
+// considered it dead. It returns 0 if the last heartbeat expires in less than half of the ttl, so that leases are
+// unsafe to use.
+func (p *processes) currentEpoch() int {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if time.Until(p.aliveBy) < p.ttl/2 {
+	if time.Until(p.aliveUntil) < p.ttl/2 {
 		return 0
 	}
-	return p.lives
+	return p.epoch
 }
 
 // find reports whether the named process is known to be alive or known to be dead. Both are false if we have not seen a

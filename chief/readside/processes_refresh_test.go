@@ -67,7 +67,7 @@ func TestTheLongestLeaseTTLMakesNoProcessLate(t *testing.T) {
 		time.Sleep(time.Second)
 		r.processes.logWaits(t.Context())
 
-		require.NotZero(t, r.processes.life())
+		require.NotZero(t, r.processes.currentEpoch())
 		require.Contains(t, log.String(), "process=other")
 		require.NotContains(t, log.String(), "level=WARN")
 	})

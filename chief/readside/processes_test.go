@@ -34,7 +34,7 @@ func (p *process) shares(t *testing.T) map[string]int {
 
 func (p *process) untilShares(t *testing.T, want map[string]int) {
 	t.Helper()
-	require.Eventually(t, func() bool { return maps.Equal(want, p.shares(t)) }, patience, 50*time.Millisecond)
+	require.Eventually(t, func() bool { return maps.Equal(want, p.shares(t)) }, waitTimeout, 50*time.Millisecond)
 }
 
 // The processes share the shards. When one ends, the others continue, and no event is handled twice.
@@ -124,7 +124,7 @@ func TestAnotherNumberOfShards(t *testing.T) {
 		require.Eventually(t, func() bool {
 			err := waiting.Pause(t.Context(), "accounts", 0)
 			return err != nil && strings.Contains(err.Error(), `waiting for process "old" to exit`)
-		}, patience, 10*time.Millisecond)
+		}, waitTimeout, 10*time.Millisecond)
 		events(t, client, 1, all...)
 		for _, id := range all {
 			got.until(t, id, 1, 2, 3)

@@ -24,8 +24,8 @@ func connectionOf(c *eventstore.Client) int64 { return c.Transport().Connection(
 
 func (w *worker) hasReconnected() bool { return connectionOf(w.client) != w.lease.connection }
 
-// noteNotice stops the worker after a reconnect, because a restored server may no longer have the worker's lease.
-func (w *worker) noteNotice(n subscription.Notice) {
+// onNotice stops the worker after a reconnect, because a restored server may no longer have the worker's lease.
+func (w *worker) onNotice(n subscription.Notice) {
 	// Let the worker catch up first. An oversized page also closes the connection, and a new worker would request the
 	// same page again.
 	if n.Kind != subscription.NoticeFellBehind && n.Kind != subscription.NoticeResubscribed && w.hasReconnected() {
@@ -74,9 +74,9 @@ type shardLease struct {
 // before the checkpoint, for example through a restored backup.
 func (l shardLease) Save(ctx context.Context, name string, at eventstore.Checkpoint) error {
 	id, connection := listener.CheckpointID(ctx), connectionOf(l.client)
-	mark := history.Parse(at, id).Fingerprint
+	fingerprint := history.Parse(at, id).Fingerprint
 	if connection != l.connection {
-		if ok, err := l.w.isInHistory(ctx, mark); !ok {
+		if ok, err := l.w.isInHistory(ctx, fingerprint); !ok {
 			return err
 		}
 	}
@@ -93,7 +93,7 @@ func (l shardLease) Save(ctx context.Context, name string, at eventstore.Checkpo
 
 	// The client reconnected during the save, so the write may have reached a restored server. Undo the write unless
 	// the server has the events before the checkpoint.
-	ok, err := l.w.isInHistory(ctx, mark)
+	ok, err := l.w.isInHistory(ctx, fingerprint)
 	if ok {
 		return nil
 	}
@@ -108,12 +108,12 @@ const undoTimeout = 5 * time.Second
 
 // isInHistory reports whether the server still has the event that a fingerprint identifies. If not, it stops the
 // worker, so that a new worker starts from the checkpoint that the server has.
-func (w *worker) isInHistory(ctx context.Context, mark history.Fingerprint) (bool, error) {
+func (w *worker) isInHistory(ctx context.Context, fingerprint history.Fingerprint) (bool, error) {
 	all := history.Stream{Client: w.client, Name: eventstore.AllStreams, Options: []eventstore.CallOption{eventstore.RequireLeader(true)}}
-	switch verdict, err := all.Check(ctx, mark); {
-	case verdict == history.Unknown:
+	switch result, err := all.Check(ctx, fingerprint); {
+	case result == history.Unknown:
 		return false, err
-	case verdict.Holds() && !mark.IsZero():
+	case result.Holds() && !fingerprint.IsZero():
 		return true, nil
 	}
 

@@ -124,7 +124,7 @@ type ReadSides struct {
 	// subscription uses this field.
 	stopFanout context.CancelFunc
 
-	quiet       *quiet // filters and rate-limits the log messages of the shards' listeners
+	logFilter   *logFilter // filters and rate-limits the log messages of the shards' listeners
 	processes   *processes
 	checkpoints *checkpoints
 
@@ -166,9 +166,9 @@ func New(client *eventstore.Client, cfg Config) (*ReadSides, error) {
 
 	r := &ReadSides{
 		client: client, cfg: cfg, sides: make(map[string]*Side), workers: shares.NewCoordinator[shard, job](),
-		pages:   sharedpages.NewCache(client, eventstore.AllStreams, eventstore.StreamPrefix(cfg.Service+"-")),
-		control: &control{client: client, stream: layout.ControlStream(cfg.Service)},
-		quiet:   newQuiet(client.Logger()),
+		pages:     sharedpages.NewCache(client, eventstore.AllStreams, eventstore.StreamPrefix(cfg.Service+"-")),
+		control:   &control{client: client, stream: layout.ControlStream(cfg.Service)},
+		logFilter: newLogFilter(client.Logger()),
 	}
 
 	var err error
@@ -207,8 +207,8 @@ func New(client *eventstore.Client, cfg Config) (*ReadSides, error) {
 		self: process{Name: cfg.Process, Sides: slices.Sorted(maps.Keys(r.sides)), Shards: cfg.Shards}, isExclusive: cfg.Exclusive,
 	}
 	r.checkpoints = &checkpoints{
-		client: client, prefix: layout.CheckpointPrefix(cfg.Service), processes: r.processes, log: slog.New(r.quiet),
-		held: make(map[string]string), owed: make(map[string]bool), had: make(map[string]int64),
+		client: client, prefix: layout.CheckpointPrefix(cfg.Service), processes: r.processes, log: slog.New(r.logFilter),
+		reserved: make(map[string]string), unreleased: make(map[string]bool), checkedOn: make(map[string]int64),
 	}
 	return r, nil
 }
@@ -216,11 +216,11 @@ func New(client *eventstore.Client, cfg Config) (*ReadSides, error) {
 // skippedStream returns the stream with links to the events that a read side has skipped.
 func (r *ReadSides) skippedStream(id string) string { return layout.SkippedStream(r.cfg.Service, id) }
 
-// stopLimit is how long a shutdown waits for running handler calls before it cancels them.
-const stopLimit = 5 * time.Second
+// stopTimeout is how long a shutdown waits for running handler calls before it cancels them.
+const stopTimeout = 5 * time.Second
 
-// poll is how often a process checks the event store for changes that other processes have made.
-const poll = time.Second
+// pollInterval is how often a process checks the event store for changes that other processes have made.
+const pollInterval = time.Second
 
 // Run delivers the events of this process's shards until ctx is done, and then returns nil. It returns an error if the
 // client is closed. Other event store errors are logged to the client's logger and retried.
@@ -235,12 +235,12 @@ func (r *ReadSides) Run(ctx context.Context) error {
 
 	c := &assigner{ReadSides: r, logLimit: throttle.NewLimiter(1, time.Minute)}
 	watchProcesses := func(ctx context.Context) { r.processes.run(bookkeeping.Mark(ctx), r.workers.Wake) }
-	closed := r.workers.Run(ctx, c.step, stopLimit, r.follow, r.pages.Run, watchProcesses)
+	closed := r.workers.Run(ctx, c.step, stopTimeout, r.runFanout, r.pages.Run, watchProcesses)
 
 	// Announce our exit, so that the other processes take over our shards without waiting for the leases to expire.
 	last, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
 	defer cancel()
-	if err := r.processes.say(last, true); err != nil {
+	if err := r.processes.sendHeartbeat(last, true); err != nil {
 		c.report(last, err)
 	}
 
@@ -250,14 +250,14 @@ func (r *ReadSides) Run(ctx context.Context) error {
 	return closed
 }
 
-// follow keeps the shared subscription to live events running until ctx is done. It ignores errors, because the shards
-// then read the events themselves and report any problem.
-func (r *ReadSides) follow(ctx context.Context) {
+// runFanout keeps the shared subscription to live events running until ctx is done. It ignores errors, because the
+// shards then read the events themselves and report any problem.
+func (r *ReadSides) runFanout(ctx context.Context) {
 	for ctx.Err() == nil {
 		run, stop := context.WithCancel(ctx)
 		r.stopFanout = stop
 		if err := r.fanout.Run(run); err != nil {
-			_ = pause.For(ctx, poll)
+			_ = pause.For(ctx, pollInterval)
 		}
 		stop()
 	}

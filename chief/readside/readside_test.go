@@ -123,7 +123,7 @@ func TestRemoteHandler(t *testing.T) {
 				require.Equal(t, r.GetEvent().GetValue(), r.GetState().GetValue())
 				require.Equal(t, []string{"ann"}, r.headers["x-cos-entity-id"])
 				require.Equal(t, []string{strconv.Itoa(readside.ShardOf("ann", 16))}, r.headers["x-cos-event-tag"])
-			case <-time.After(patience):
+			case <-time.After(waitTimeout):
 				t.Fatal("no event")
 			}
 		}

@@ -31,25 +31,25 @@ func (r *ReadSides) Register(server grpc.ServiceRegistrar) {
 			}
 			return &chiefpb.GetLatestOffsetByShardResponse{Offsets: offsets[0]}, nil
 		}),
-		all("PauseReadSide", r.Pause), one("PauseReadSideByShard", r.Pause),
-		all("ResumeReadSide", r.Resume), one("ResumeReadSideByShard", r.Resume),
-		all("RestartReadSide", r.Restart), one("RestartReadSideByShard", r.Restart),
-		all("SkipOffset", r.Skip), one("SkipOffsetByShard", r.Skip),
+		allShardsMethod("PauseReadSide", r.Pause), oneShardMethod("PauseReadSideByShard", r.Pause),
+		allShardsMethod("ResumeReadSide", r.Resume), oneShardMethod("ResumeReadSideByShard", r.Resume),
+		allShardsMethod("RestartReadSide", r.Restart), oneShardMethod("RestartReadSideByShard", r.Restart),
+		allShardsMethod("SkipOffset", r.Skip), oneShardMethod("SkipOffsetByShard", r.Skip),
 	}}, r)
 	chiefpb.RegisterReadSideServiceServer(server, &readSideServer{sides: r})
 	chiefpb.RegisterCompactionServiceServer(server, &compactionServer{sides: r})
 }
 
-// all builds a gRPC method that applies do to all shards of a read side.
-func all(name string, do func(ctx context.Context, id string, number int) error) grpc.MethodDesc {
+// allShardsMethod builds a gRPC method that applies do to all shards of a read side.
+func allShardsMethod(name string, do func(ctx context.Context, id string, number int) error) grpc.MethodDesc {
 	return method(name, func(ctx context.Context, q *chiefpb.ReadSideRequest) (*chiefpb.ReadSideResponse, error) {
 		err := do(ctx, q.GetReadSideId(), AllShards)
 		return &chiefpb.ReadSideResponse{Successful: err == nil}, err
 	})
 }
 
-// one builds a gRPC method that applies do to the shard named in the request.
-func one(name string, do func(ctx context.Context, id string, number int) error) grpc.MethodDesc {
+// oneShardMethod builds a gRPC method that applies do to the shard named in the request.
+func oneShardMethod(name string, do func(ctx context.Context, id string, number int) error) grpc.MethodDesc {
 	return method(name, func(ctx context.Context, q *chiefpb.ReadSideByShardRequest) (*chiefpb.ReadSideResponse, error) {
 		err := do(ctx, q.GetReadSideId(), requestedNumber(q.GetClusterShardNumber()))
 		return &chiefpb.ReadSideResponse{Successful: err == nil}, err
@@ -75,7 +75,7 @@ func (r *ReadSides) offsets(ctx context.Context, id string, number int) ([]*chie
 	}
 
 	var a *agreement
-	if err := limited(ctx, func(ctx context.Context) (err error) { a, err = r.control.read(ctx); return err }); err != nil {
+	if err := withReplyTimeout(ctx, func(ctx context.Context) (err error) { a, err = r.control.read(ctx); return err }); err != nil {
 		return nil, err
 	}
 

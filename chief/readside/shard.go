@@ -11,9 +11,9 @@ import (
 // in Chief of State.
 func ShardOf(entityID string, shards int) int { return layout.ShardOf(entityID, shards) }
 
-// numberOf returns the number of the shard that handles an event. It returns -1 for system events, such as links and
-// tombstones, which no shard handles.
-func (r *ReadSides) numberOf(e eventstore.ResolvedEvent) int {
+// shardNumberOf returns the number of the shard that handles an event. It returns -1 for system events, such as links
+// and tombstones, which no shard handles.
+func (r *ReadSides) shardNumberOf(e eventstore.ResolvedEvent) int {
 	o := e.Original()
 	if strings.HasPrefix(o.Type, "$") {
 		return -1

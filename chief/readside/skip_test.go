@@ -29,7 +29,7 @@ func TestSkipDoesNotCallTheHandler(t *testing.T) {
 							return nil
 						}
 						failures.Add(1)
-						return errRefused
+						return errRejected
 					}}
 					side := readside.Side{ID: "accounts", Handler: got.handle}
 					if state == "stopped" {
@@ -55,7 +55,7 @@ func TestSkipDoesNotCallTheHandler(t *testing.T) {
 					skipped, err := p.Skipped(t.Context(), "accounts", 0)
 					require.NoError(t, err)
 					require.Len(t, skipped, 1)
-					require.Equal(t, errRefused.Error(), skipped[0].GetError())
+					require.Equal(t, errRejected.Error(), skipped[0].GetError())
 				})
 			})
 		}

@@ -13,11 +13,11 @@ import (
 	"github.com/goeventstore/eventstore/listener"
 )
 
-// isRefusal reports whether err means that the handler received the event and rejected it. The failure policy applies
+// isRejection reports whether err means that the handler received the event and rejected it. The failure policy applies
 // only to such errors.
-func isRefusal(err error) bool {
+func isRejection(err error) bool {
 	switch {
-	case err == nil, errors.As(err, new(noRefusalError)):
+	case err == nil, errors.As(err, new(notRejectedError)):
 		return false
 	case errors.As(err, new(*eventstore.PanicError)):
 		return true
@@ -47,28 +47,30 @@ func statusOf(err error) *status.Status {
 	return s
 }
 
-// noRefusalError marks a failure, such as a timeout, that must be retried because the handler did not reject the event.
-type noRefusalError struct{ err error }
+// notRejectedError marks a failure, such as a timeout, that must be retried because the handler did not reject the
+// event.
+type notRejectedError struct{ err error }
 
-func (e noRefusalError) Error() string { return e.err.Error() }
+func (e notRejectedError) Error() string { return e.err.Error() }
 
-func (e noRefusalError) Unwrap() error { return e.err }
+func (e notRejectedError) Unwrap() error { return e.err }
 
-// grpcTexts lists the prefixes of the errors that grpc-go itself creates when a reply is truncated or undecodable.
-var grpcTexts = []string{
+// grpcErrorPrefixes lists the prefixes of the errors that grpc-go itself creates when a reply is truncated or
+// undecodable.
+var grpcErrorPrefixes = []string{
 	"grpc: ", "transport: ", "stream terminated by RST_STREAM", "server closed the stream", "cardinality violation", "unexpected EOF",
 }
 
-// unlessFromHandler changes the code of a gRPC error to UNAVAILABLE if the error did not come from the handler, so that
-// the event is retried. UNKNOWN and INTERNAL usually mean an exception in the handler, but gRPC also uses them for a
-// proxy's error page and for a broken reply.
-func unlessFromHandler(err error, hasReplied bool) error {
+// unavailableUnlessFromHandler changes the code of a gRPC error to UNAVAILABLE if the error did not come from the
+// handler, so that the event is retried. UNKNOWN and INTERNAL usually mean an exception in the handler, but gRPC also
+// uses them for a proxy's error page and for a broken reply.
+func unavailableUnlessFromHandler(err error, hasReplied bool) error {
 	s := status.Convert(err)
 	if s.Code() != codes.Unknown && s.Code() != codes.Internal {
 		return err
 	}
 
-	for _, text := range grpcTexts {
+	for _, text := range grpcErrorPrefixes {
 		hasReplied = hasReplied && !strings.HasPrefix(s.Message(), text)
 	}
 	if hasReplied {

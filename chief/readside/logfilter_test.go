@@ -16,20 +16,20 @@ import (
 	"github.com/goeventstore/eventstore/listener"
 )
 
-func quietLog() (*slog.Logger, *strings.Builder) {
+func filteredLog() (*slog.Logger, *strings.Builder) {
 	var out strings.Builder
-	return slog.New(newQuiet(slog.New(slog.NewTextHandler(&out, nil)))), &out
+	return slog.New(newLogFilter(slog.New(slog.NewTextHandler(&out, nil)))), &out
 }
 
-func TestQuietLogsEachProblemOnceAMinute(t *testing.T) {
+func TestLogFilterLogsEachProblemOnceAMinute(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		log, out := quietLog()
+		log, out := filteredLog()
 		for minute := 1; minute <= 2; minute++ {
 			for range 3 {
 				log.Warn("trouble", slog.String("problem", "one"))
 				log.Warn("trouble", slog.String("problem", "two"))
 				log.Warn("without a problem")
-				log.Warn("of a handler", slog.Any("err", noRefusalError{errors.New("unavailable")}))
+				log.Warn("of a handler", slog.Any("err", notRejectedError{errors.New("unavailable")}))
 				log.Error("the end")
 				time.Sleep(20 * time.Second)
 			}
@@ -39,12 +39,12 @@ func TestQuietLogsEachProblemOnceAMinute(t *testing.T) {
 }
 
 // The test names no message of the listener, so that it still checks the same thing after one is reworded.
-func TestQuietDropsWhatWorkersLogThemselves(t *testing.T) {
+func TestLogFilterDropsWhatWorkersLogThemselves(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		client := eventstoretest.Run(t, eventstoretest.InMemory()).Client(t)
 		_, err := client.AppendOne(t.Context(), "s", eventstore.Any, eventstore.EventData{Type: "t"})
 		require.NoError(t, err)
-		log, out := quietLog()
+		log, out := filteredLog()
 		cfg := listener.Config{
 			Name: "l", Stream: "s", Store: listener.StreamStore(client, "checkpoint-"), LeaseTTL: time.Minute,
 			OnFailure: listener.RetryThenPark(3, "parked"), Logger: log,

@@ -10,24 +10,24 @@ import (
 	"github.com/goeventstore/eventstore/internal/base/throttle"
 )
 
-// quiet is a log handler that keeps the listeners from flooding the client's log. A process has a listener for each
+// logFilter is a log handler that keeps the listeners from flooding the client's log. A process has a listener for each
 // shard, and they tend to hit the same problem at once, so each distinct warning is logged only once a minute.
-type quiet struct {
+type logFilter struct {
 	slog.Handler
 	limit *throttle.Limiter // limits each kind of problem separately
 }
 
-func newQuiet(log *slog.Logger) *quiet {
-	return &quiet{Handler: log.Handler(), limit: throttle.NewLimiter(1, time.Minute)}
+func newLogFilter(log *slog.Logger) *logFilter {
+	return &logFilter{Handler: log.Handler(), limit: throttle.NewLimiter(1, time.Minute)}
 }
 
-func (q *quiet) Enabled(ctx context.Context, level slog.Level) bool {
+func (q *logFilter) Enabled(ctx context.Context, level slog.Level) bool {
 	return level >= slog.LevelWarn && q.Handler.Enabled(ctx, level)
 }
 
 // Handle logs a listener's warning, unless it was logged recently. It drops what the workers log themselves: handler
 // failures, skipped events, waits for a lease, and the error that stops a listener.
-func (q *quiet) Handle(ctx context.Context, r slog.Record) error {
+func (q *logFilter) Handle(ctx context.Context, r slog.Record) error {
 	switch logtopic.Of(ctx) {
 	case logtopic.HandlerFailure, logtopic.SkippedEvent, logtopic.LeaseWait:
 		return nil
@@ -39,7 +39,7 @@ func (q *quiet) Handle(ctx context.Context, r slog.Record) error {
 		if a.Key == "problem" {
 			problem = a.Value.String()
 		}
-		if err, ok := a.Value.Any().(error); ok && errors.As(err, new(noRefusalError)) {
+		if err, ok := a.Value.Any().(error); ok && errors.As(err, new(notRejectedError)) {
 			isOfHandler = true
 		}
 		return true
