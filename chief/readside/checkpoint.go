@@ -64,11 +64,11 @@ func (c *checkpoints) replace(ctx context.Context, name string, next *record) (e
 // Load returns a checkpoint. It needs no lease.
 func (c *checkpoints) Load(ctx context.Context, name string) (eventstore.Checkpoint, error) {
 	r, err := c.read(ctx, name)
-	if err == nil && r.At == nil {
-		err = fmt.Errorf("%w in %q", listener.ErrNoCheckpoint, c.prefix+name)
-	}
 	if err != nil {
 		return eventstore.Checkpoint{}, err
+	}
+	if r.At == nil {
+		return eventstore.Checkpoint{}, fmt.Errorf("%w in %q", listener.ErrNoCheckpoint, c.prefix+name)
 	}
 
 	listener.ReportCheckpointID(ctx, r.ID)
@@ -155,7 +155,8 @@ func (c *checkpoints) setUnreleased(name string, mayOwn bool) {
 	defer c.mu.Unlock()
 
 	if mayOwn {
-		c.unreleased[name], c.checkedOn[name] = true, connectionOf(c.client)
+		c.unreleased[name] = true
+		c.checkedOn[name] = connectionOf(c.client)
 	} else {
 		delete(c.unreleased, name)
 	}

@@ -105,23 +105,26 @@ func (r *ReadSides) dropSkipped(ctx context.Context, id string) error {
 	if errors.Is(err, eventstore.ErrStreamNotFound) || errors.Is(err, eventstore.ErrEventNotFound) {
 		return nil
 	}
-
-	if err == nil {
-		_, err = r.update(ctx, func(a *agreement) (bool, error) {
-			if r.sides[id] != nil && !r.hasStarted(a, id) {
-				return false, r.notStarted(a, id)
-			}
-			if a.Sides[id] != nil {
-				a.Sides[id].Restarting = true
-			}
-			return true, nil
-		})
-	}
-	if err == nil {
-		err = r.client.TruncateBefore(ctx, r.skippedStream(id), last.Original().Number+1)
-	}
+	wrap := func(err error) error { return fmt.Errorf("forget the skipped events of %q: %w", id, err) }
 	if err != nil {
-		return fmt.Errorf("forget the skipped events of %q: %w", id, err)
+		return wrap(err)
+	}
+
+	_, err = r.update(ctx, func(a *agreement) (bool, error) {
+		if r.sides[id] != nil && !r.hasStarted(a, id) {
+			return false, r.notStarted(a, id)
+		}
+		if a.Sides[id] != nil {
+			a.Sides[id].Restarting = true
+		}
+		return true, nil
+	})
+	if err != nil {
+		return wrap(err)
+	}
+
+	if err := r.client.TruncateBefore(ctx, r.skippedStream(id), last.Original().Number+1); err != nil {
+		return wrap(err)
 	}
 	return nil
 }

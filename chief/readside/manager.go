@@ -233,7 +233,10 @@ func (r *ReadSides) Skipped(ctx context.Context, id string, limit int) ([]*chief
 			break
 		}
 		skipped = append(skipped, &chiefpb.SkippedEvent{
-			EntityId: layout.EntityOf(f.Stream), RevisionNumber: uint32(f.Number + 1), Attempts: uint32(f.Attempts), Error: f.Error,
+			EntityId:       layout.EntityOf(f.Stream),
+			RevisionNumber: uint32(f.Number + 1),
+			Attempts:       uint32(f.Attempts),
+			Error:          f.Error,
 		})
 	}
 	return skipped, nil
@@ -254,7 +257,10 @@ func (r *ReadSides) Replay(ctx context.Context, id string) (handled, failed int,
 	defer release(ctx, lease)
 
 	l, err := listener.New(r.client, listener.Config{
-		Name: id, Stream: eventstore.AllStreams, Store: r.checkpoints, OnFailure: listener.RetryThenPark(1, r.skippedStream(id)),
+		Name:      id,
+		Stream:    eventstore.AllStreams,
+		Store:     r.checkpoints,
+		OnFailure: listener.RetryThenPark(1, r.skippedStream(id)),
 	}, func(ctx context.Context, e eventstore.ResolvedEvent) error {
 		if err := lease.Renew(ctx); err != nil {
 			return err

@@ -132,7 +132,7 @@ func (p *processes) refresh(ctx context.Context) (changed bool, err error) {
 		var other process
 		if json.Unmarshal(e.Event.Data, &other) == nil && other.Name != "" {
 			other.sentAt = e.Event.Created
-			other.Ended = other.Ended || p.isExclusive && other.Name != p.self.Name
+			other.Ended = other.Ended || p.isPresumedDead(other.Name)
 			p.unapplied = append(p.unapplied, other)
 		}
 	}
@@ -175,17 +175,20 @@ func (p *processes) sendHeartbeat(ctx context.Context, ended bool) error {
 	self := p.self
 	self.Ended = ended
 	written, err := p.client.AppendOne(ctx, p.stream, eventstore.Any, eventstore.JSONEvent("process", self))
+	if err != nil {
+		return err
+	}
 
-	if err == nil && int64(written.Last) < p.next {
+	if int64(written.Last) < p.next {
 		p.next = int64(written.Last)
 		p.client.Logger().LogAttrs(ctx, slog.LevelWarn,
 			"the event store has lost events, for example through a restored backup; read models may still reflect them", slog.String("stream", p.stream))
 	}
 
-	if err == nil && (p.lastSent.IsZero() || written.Last%keptValues == 0) {
+	if p.lastSent.IsZero() || written.Last%keptValues == 0 {
 		bookkeeping.Limit(ctx, p.client, p.stream, 1000)
 	}
-	return err
+	return nil
 }
 
 // currentEpoch returns this process's liveness epoch, a number that changes whenever other processes may have
@@ -206,8 +209,11 @@ func (p *processes) find(name string) (isAlive, isDead bool, round int) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	_, isAlive = p.alive[name]
-	return isAlive, p.dead[name] || p.isExclusive && name != p.self.Name, p.rounds
+	return isAlive, p.dead[name] || p.isPresumedDead(name), p.rounds
 }
+
+// isPresumedDead reports whether the named process must be dead, because the user promises that only this process runs.
+func (p *processes) isPresumedDead(name string) bool { return p.isExclusive && name != p.self.Name }
 
 // owners returns the name of the process that should run each shard of a read side, or "" if no process can.
 func (p *processes) owners(side string) []string {

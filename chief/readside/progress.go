@@ -86,7 +86,10 @@ func (l shardLease) Save(ctx context.Context, name string, at eventstore.Checkpo
 	}
 
 	var before record
-	err := l.update(ctx, func(r *record) { before, r.At, r.ID = *r, &at, id })
+	err := l.update(ctx, func(r *record) {
+		before = *r
+		r.At, r.ID = &at, id
+	})
 	if err != nil || connectionOf(l.client) == connection {
 		return err
 	}
@@ -100,7 +103,8 @@ func (l shardLease) Save(ctx context.Context, name string, at eventstore.Checkpo
 
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), undoTimeout) // the worker may be canceled by now
 	defer cancel()
-	return cmp.Or(l.update(ctx, func(r *record) { r.At, r.ID = before.At, before.ID }), err)
+	undoErr := l.update(ctx, func(r *record) { r.At, r.ID = before.At, before.ID })
+	return cmp.Or(undoErr, err)
 }
 
 // undoTimeout limits the attempt to put back the previous checkpoint after an invalid checkpoint was saved.

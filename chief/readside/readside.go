@@ -165,7 +165,10 @@ func New(client *eventstore.Client, cfg Config) (*ReadSides, error) {
 	}
 
 	r := &ReadSides{
-		client: client, cfg: cfg, sides: make(map[string]*Side), workers: shares.NewCoordinator[shard, job](),
+		client:    client,
+		cfg:       cfg,
+		sides:     make(map[string]*Side),
+		workers:   shares.NewCoordinator[shard, job](),
 		pages:     sharedpages.NewCache(client, eventstore.AllStreams, eventstore.StreamPrefix(cfg.Service+"-")),
 		control:   &control{client: client, stream: layout.ControlStream(cfg.Service)},
 		logFilter: newLogFilter(client.Logger()),
@@ -173,7 +176,8 @@ func New(client *eventstore.Client, cfg Config) (*ReadSides, error) {
 
 	var err error
 	r.fanout, err = listener.NewFanout(client, listener.FanoutConfig{
-		Stream: eventstore.AllStreams, Where: eventstore.StreamPrefix(cfg.Service + "-"),
+		Stream: eventstore.AllStreams,
+		Where:  eventstore.StreamPrefix(cfg.Service + "-"),
 		OnNotice: func(n subscription.Notice) {
 			// The server may have been restored from a backup while we were disconnected, so start a new subscription.
 			if n.Kind == subscription.NoticeResubscribed {
@@ -203,12 +207,22 @@ func New(client *eventstore.Client, cfg Config) (*ReadSides, error) {
 	}
 
 	r.processes = &processes{
-		client: client, stream: cfg.Service + "~readside~processes", ttl: cfg.LeaseTTL, alive: make(map[string]process), dead: make(map[string]bool),
-		self: process{Name: cfg.Process, Sides: slices.Sorted(maps.Keys(r.sides)), Shards: cfg.Shards}, isExclusive: cfg.Exclusive,
+		client:      client,
+		stream:      cfg.Service + "~readside~processes",
+		ttl:         cfg.LeaseTTL,
+		alive:       make(map[string]process),
+		dead:        make(map[string]bool),
+		self:        process{Name: cfg.Process, Sides: slices.Sorted(maps.Keys(r.sides)), Shards: cfg.Shards},
+		isExclusive: cfg.Exclusive,
 	}
 	r.checkpoints = &checkpoints{
-		client: client, prefix: layout.CheckpointPrefix(cfg.Service), processes: r.processes, log: slog.New(r.logFilter),
-		reserved: make(map[string]string), unreleased: make(map[string]bool), checkedOn: make(map[string]int64),
+		client:     client,
+		prefix:     layout.CheckpointPrefix(cfg.Service),
+		processes:  r.processes,
+		log:        slog.New(r.logFilter),
+		reserved:   make(map[string]string),
+		unreleased: make(map[string]bool),
+		checkedOn:  make(map[string]int64),
 	}
 	return r, nil
 }
