@@ -42,7 +42,7 @@ const (
 // record is a checkpoint and its lease, stored as a JSON event. The last event of the stream is the current record.
 type record struct {
 	At    *eventstore.Checkpoint `json:"at,omitempty"`    // nil: no checkpoint
-	ID    string                 `json:"id,omitempty"`    // a fingerprint with which we detect a restored backup
+	ID    string                 `json:"id,omitempty"`    // detects a restored backup; see listener.CheckpointID
 	Lease uuid.UUID              `json:"lease,omitzero"`  // zero: the lease is free
 	Owner string                 `json:"owner,omitempty"` // the process that holds the lease
 
@@ -242,7 +242,7 @@ func (c *checkpoints) free(ctx context.Context, name string) error {
 // be a new process whose first heartbeat we have not read yet.
 type suspectedOwner struct {
 	lease uuid.UUID
-	round int       // an owner that is still unknown after this many reads of the heartbeats is dead
+	round int       // the owner is dead if it is still unknown when the count of heartbeat reads reaches this
 	since time.Time // when this process first saw the lease
 }
 

@@ -36,7 +36,7 @@ type agreement struct {
 type sideAgreement struct {
 	// From is where a shard starts reading if it has no checkpoint yet.
 	From eventstore.Checkpoint `json:"from"`
-	// Resumes counts the calls of Resume. When it changes, the workers retry a failing event immediately.
+	// Resumes increases with each call of Resume. When it changes, the workers retry a failing event immediately.
 	Resumes int `json:"resumes,omitempty"`
 	// Restarting makes compaction keep all events while a restart is being prepared. It is set before the list of
 	// skipped events is cleared, and unset once the shards are marked for restart. Otherwise, compaction could remove

@@ -20,7 +20,7 @@ import (
 const AllShards = -1
 
 // Errors returned by the methods that manage read sides. These methods require that [ReadSides.Run] is running in some
-// process. For [ReadSides.Pause] and [ReadSides.Replay], that must be this process.
+// process. [ReadSides.Pause] and [ReadSides.Replay] require that it is running on the same ReadSides.
 var (
 	ErrUnknownReadSide = errors.New("no such read side")
 	ErrUnknownShard    = errors.New("no such shard")

@@ -192,7 +192,7 @@ func (p *processes) sendHeartbeat(ctx context.Context, ended bool) error {
 }
 
 // currentEpoch returns this process's liveness epoch, a number that changes whenever other processes may have
-// considered it dead. It returns 0 if the last heartbeat expires in less than half of the ttl, so that leases are
+// considered it dead. It returns 0 if the last heartbeat expires in less than half of the ttl, because leases are then
 // unsafe to use.
 func (p *processes) currentEpoch() int {
 	p.mu.Lock()
@@ -203,8 +203,8 @@ func (p *processes) currentEpoch() int {
 	return p.epoch
 }
 
-// find reports whether the named process is known to be alive or known to be dead. Both are false if we have not seen a
-// heartbeat from it yet. round is the number of times that we have read the heartbeats.
+// find reports whether the named process is known to be alive or known to be dead. Both can be false if we have not
+// seen a heartbeat from it yet. round is the number of times that we have read the heartbeats.
 func (p *processes) find(name string) (isAlive, isDead bool, round int) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

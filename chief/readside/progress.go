@@ -70,8 +70,8 @@ type shardLease struct {
 	w *worker
 }
 
-// Save stores the checkpoint. It does nothing if the shard has hardly moved, or if the server has lost the events
-// before the checkpoint, for example through a restored backup.
+// Save stores the checkpoint. It stores nothing if the service has no new events and the position has hardly moved. If
+// the server has lost the events before the checkpoint, for example through a restore, Save stops the worker instead.
 func (l shardLease) Save(ctx context.Context, name string, at eventstore.Checkpoint) error {
 	id, connection := listener.CheckpointID(ctx), connectionOf(l.client)
 	fingerprint := history.Parse(at, id).Fingerprint
