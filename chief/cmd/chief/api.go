@@ -25,10 +25,10 @@ import (
 	"github.com/goeventstore/eventstore/server"
 )
 
-// listeners accept the connections of clients and health checks. One that the settings switch off is nil.
+// listeners holds the open ports of chief serve. The field of a disabled port is nil.
 type listeners struct {
 	grpc, http, manager, health net.Listener
-	scheme                      string // of http
+	scheme                      string // the URL prefix of the HTTP API: "http://" or "https://"
 }
 
 func (s *serve) listen(ctx context.Context, cfg *settings) (*listeners, error) {
@@ -39,6 +39,7 @@ func (s *serve) listen(ctx context.Context, cfg *settings) (*listeners, error) {
 	if s.Health == "" {
 		s.Health = net.JoinHostPort(cfg.address, "8558")
 	}
+
 	for _, port := range []struct {
 		used          bool
 		listener      *net.Listener
@@ -52,6 +53,7 @@ func (s *serve) listen(ctx context.Context, cfg *settings) (*listeners, error) {
 		if !port.used {
 			continue
 		}
+
 		opened, err := (&net.ListenConfig{}).Listen(ctx, "tcp", port.addr)
 		if err != nil {
 			l.close()
@@ -65,7 +67,7 @@ func (s *serve) listen(ctx context.Context, cfg *settings) (*listeners, error) {
 	return l, nil
 }
 
-// addresses returns the addresses of all ports: for gRPC, for HTTP, of the manager, and for health checks.
+// addresses returns the addresses of the open ports in this order: gRPC, HTTP API, manager, health checks.
 func (l *listeners) addresses() (texts []string) {
 	for _, port := range []struct {
 		scheme   string
@@ -78,7 +80,7 @@ func (l *listeners) addresses() (texts []string) {
 	return texts
 }
 
-// close is for listeners without a server. For others it has no effect.
+// close releases the ports in case startup failed before a server took them over. Closing a port twice is harmless.
 func (l *listeners) close() {
 	for _, opened := range []net.Listener{l.grpc, l.http, l.manager, l.health} {
 		if opened != nil {
@@ -87,31 +89,35 @@ func (l *listeners) close() {
 	}
 }
 
-// stopTimeout is how long the program waits for clients after the last request. Those that watch the health would stay.
+// stopTimeout is how long shutdown waits for clients to disconnect after the last request. Without a limit, a client
+// that streams health updates would block shutdown forever.
 const stopTimeout = time.Second
 
-// maxCommand is the size of the largest gRPC request, unless states may be larger. It is the default of gRPC.
+// maxCommand is the size limit for incoming gRPC requests, and equals gRPC's default. The limit is raised if the
+// settings allow larger entity states.
 const maxCommand = 4 << 20
 
-// api has the servers for clients.
+// api holds the gRPC and HTTP servers that clients call.
 type api struct {
 	service *chief.Service
 	grpc    *grpc.Server
-	manager *grpc.Server // nil if the manager has no port of its own
+	manager *grpc.Server // serves admin requests; nil unless they have a separate port
 	http    *http.Server
 }
 
-// newAPI creates the servers. Later code can add services to the gRPC servers before start is called.
+// newAPI creates the servers without starting them, so the caller can still register more gRPC services.
 func newAPI(service *chief.Service, state *health.Server, cfg *settings, reports *telemetry, log *slog.Logger) *api {
 	a := &api{service: service}
 	limit := grpc.MaxRecvMsgSize(messageLimit(maxCommand, cfg.maxState))
 	a.grpc = newGRPCServer(state, cfg.tls.port(cfg.tls.clientCA, log), append(slices.Concat(reports.server, service.ServerOptions()), limit))
-	service.Register(a.grpc) // with reflection
+	service.Register(a.grpc) // also registers gRPC reflection
+
 	if cfg.managerAddress != "" {
 		a.manager = newGRPCServer(state, cfg.tls.port(cfg.tls.managerCA, log), slices.Clone(reports.server))
 		service.Register(onlyReflection{a.manager})
 	}
-	resolvConf, _ := os.ReadFile("/etc/resolv.conf") // not every system has it
+
+	resolvConf, _ := os.ReadFile("/etc/resolv.conf") // the file is optional: some systems do not have it
 	allowed := slices.Concat(privateHosts, serviceHosts(resolvConf), cfg.httpHosts, hosts{strings.ToLower(cfg.httpAddress)})
 	a.http = &http.Server{
 		Handler: allowed.check(reports.traceRequests(service.HTTPHandler())), TLSConfig: cfg.tls.port(cfg.tls.clientCA, log),
@@ -120,14 +126,15 @@ func newAPI(service *chief.Service, state *health.Server, cfg *settings, reports
 	return a
 }
 
-// newGRPCServer returns a server with the health service. security is nil without TLS.
+// newGRPCServer returns a gRPC server that answers health checks. It uses TLS unless security is nil.
 func newGRPCServer(state *health.Server, security *tls.Config, options []grpc.ServerOption) *grpc.Server {
 	if security != nil {
 		options = append(options, grpc.Creds(credentials.NewTLS(security)))
 	}
+
 	s := grpc.NewServer(append(options,
-		// Subscriptions can be silent for hours. Clients may check their connections, and the server finds those that
-		// are dead.
+		// A subscription can be idle for hours, so allow clients to send keepalive pings. The server pings too, to
+		// detect dead connections.
 		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: 10 * time.Second, PermitWithoutStream: true}),
 		grpc.KeepaliveParams(keepalive.ServerParameters{Time: time.Minute, Timeout: 20 * time.Second}),
 	)...)
@@ -135,7 +142,8 @@ func newGRPCServer(state *health.Server, security *tls.Config, options []grpc.Se
 	return s
 }
 
-// onlyReflection takes only the reflection from chief.Service.Register. It describes the services of the manager too.
+// onlyReflection is a registrar that drops every service except gRPC reflection. The manager port uses it to get
+// chief's reflection, which also describes the admin services, without accepting commands.
 type onlyReflection struct{ server *grpc.Server }
 
 // RegisterService implements grpc.ServiceRegistrar.
@@ -145,14 +153,14 @@ func (r onlyReflection) RegisterService(service *grpc.ServiceDesc, implementatio
 	}
 }
 
-// GetServiceInfo returns the services that the reflection can describe.
+// GetServiceInfo lists the services for gRPC reflection. It omits the backup service, which reflection cannot describe.
 func (r onlyReflection) GetServiceInfo() map[string]grpc.ServiceInfo {
 	services := r.server.GetServiceInfo()
 	delete(services, folderService)
 	return services
 }
 
-// start accepts requests. When a server ends, failed gets the reason.
+// start serves each open API port in a goroutine. When a server stops, its error is sent to failed.
 func (a *api) start(l *listeners, failed chan<- error) {
 	if l.grpc != nil {
 		go func() { failed <- a.grpc.Serve(l.grpc) }()
@@ -168,17 +176,19 @@ func (a *api) start(l *listeners, failed chan<- error) {
 	}
 }
 
-// stop ends the servers after the requests in progress. New ones fail with UNAVAILABLE.
+// stop shuts the servers down after the requests in progress have finished. New requests fail with UNAVAILABLE.
 func (a *api) stop(ctx context.Context) {
 	servers := []*grpc.Server{a.grpc}
 	if a.manager != nil {
 		servers = append(servers, a.manager)
 	}
+
 	var draining sync.WaitGroup
 	for _, s := range servers {
-		draining.Go(s.GracefulStop) // tells the clients to connect to another process
+		draining.Go(s.GracefulStop) // asks the clients to reconnect to another process
 	}
-	_ = a.service.Close() // always nil
+	_ = a.service.Close() // Close never fails
+
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), stopTimeout)
 	defer cancel()
 	for _, s := range servers {

@@ -14,28 +14,30 @@ import (
 )
 
 const (
-	scavengeCheck = 10 * time.Second // how often the program looks at the log
-	scavengeRetry = 10 * time.Minute // after a failure, such as a full disk
-	leastGrowth   = 32 << 20         // of the log between two scavenges
+	scavengeCheck = 10 * time.Second // how often to check whether a scavenge is due
+	scavengeRetry = 10 * time.Minute // the retry delay after a failed scavenge, such as on a full disk
+	leastGrowth   = 32 << 20         // the log must grow by at least this many bytes between two scavenges
 )
 
-// scavenger frees the room of compacted events in the program's own server. A scavenge copies the whole file. So the next one
-// begins when the log has grown by the size of that copy, and all copies together take a time in proportion to what is written.
+// scavenger reclaims the disk space of compacted events in the embedded server.
+//
+// A scavenge copies the whole database file, so the next scavenge waits until the log has grown by the size of that
+// copy. This keeps the total time spent copying proportional to the amount of data written.
 type scavenger struct {
 	client      *eventstore.Client
-	stream      string // has the last scavenged
-	folder      string // or "" for a server in memory
+	stream      string // the stream that records the most recent scavenge
+	folder      string // the database directory; empty if the events are kept in memory
 	leastGrowth int64
 	log         *slog.Logger
 }
 
-// scavenged is the state after a scavenge.
+// scavenged is the record stored after each scavenge. It determines when the next scavenge is due.
 type scavenged struct {
-	Position int64 `json:"position"` // of the end of the log
-	Size     int64 `json:"size"`     // of the file
+	Position int64 `json:"position"` // the log position of the last event before the scavenge
+	Size     int64 `json:"size"`     // the size of the database file after the scavenge, in bytes
 }
 
-// start scavenges from time to time, until stop is called.
+// start launches a goroutine that scavenges whenever enough data has been written, until stop is called.
 func (s *scavenger) start(ctx context.Context) (stop func()) {
 	ctx, cancel := context.WithCancel(bookkeeping.Mark(ctx))
 	done := make(chan struct{})
@@ -47,6 +49,7 @@ func (s *scavenger) start(ctx context.Context) (stop func()) {
 				return
 			case <-time.After(wait):
 			}
+
 			wait = scavengeCheck
 			if err := s.scavengeIfDue(ctx); err != nil && ctx.Err() == nil && !errors.Is(err, eventstore.ErrScavengeInProgress) {
 				s.log.LogAttrs(ctx, slog.LevelWarn, "automatic scavenge failed, retrying later", slog.Any("err", err))
@@ -66,11 +69,13 @@ func (s *scavenger) scavengeIfDue(ctx context.Context) error {
 	if err != nil || end.Position.Commit-last.Position < max(last.Size, s.leastGrowth) {
 		return err
 	}
+
 	began := time.Now()
 	result, err := s.client.Scavenge(ctx)
 	if err != nil {
 		return err
 	}
+
 	last = scavenged{Position: end.Position.Commit}
 	if s.folder != "" {
 		file, err := os.Stat(filepath.Join(s.folder, "eventstore.db"))
@@ -81,6 +86,7 @@ func (s *scavenger) scavengeIfDue(ctx context.Context) error {
 	}
 	s.log.LogAttrs(ctx, slog.LevelInfo, "events scavenged", slog.Int64("removed_bytes", result.Saved), slog.Int64("file_bytes", last.Size),
 		slog.String("took", time.Since(began).Round(time.Millisecond).String()))
+
 	if _, err := s.client.AppendOne(ctx, s.stream, eventstore.Any, eventstore.JSONEvent("scavenged", last)); err != nil {
 		return err
 	}

@@ -21,8 +21,11 @@ import (
 	"github.com/goeventstore/eventstore/server"
 )
 
-// folderService backs up and scavenges the directory of chief serve --db. Only the commands in this file call it. Both
-// requests are empty. Backup replies with a stream of BytesValue, and Scavenge with the removed bytes in an Int64Value.
+// folderService names the gRPC service that backs up and scavenges the directory of chief serve --db. Its only clients
+// are chief backup and chief scavenge.
+//
+// Both methods take an empty request. Backup replies with a stream of BytesValue chunks. Scavenge replies with the
+// number of removed bytes as an Int64Value.
 const folderService = "goeventstore.chief.v1.FolderService"
 
 const noFolderService = "Start chief serve with --db and CHIEF_MANAGER_ADDRESS, and pass that address with --address"
@@ -36,6 +39,7 @@ func registerFolder(s grpc.ServiceRegistrar, own *server.Server, client *eventst
 		log.LogAttrs(ctx, slog.LevelInfo, "database scavenged", slog.Int64("removed_bytes", result.Saved))
 		return wrapperspb.Int64(result.Saved), nil
 	}
+
 	backup := func(_ any, stream grpc.ServerStream) error {
 		if err := stream.RecvMsg(new(emptypb.Empty)); err != nil {
 			return err
@@ -46,6 +50,7 @@ func registerFolder(s grpc.ServiceRegistrar, own *server.Server, client *eventst
 		log.LogAttrs(stream.Context(), slog.LevelInfo, "backup sent")
 		return nil
 	}
+
 	s.RegisterService(&grpc.ServiceDesc{
 		ServiceName: folderService,
 		Methods:     []grpc.MethodDesc{unary.Method(folderService, "Scavenge", scavenge)},
@@ -58,7 +63,8 @@ type backupSender struct{ stream grpc.ServerStream }
 // Write implements io.Writer.
 func (s backupSender) Write(p []byte) (n int, err error) {
 	for part := range slices.Chunk(p, 1<<20) {
-		if err := s.stream.SendMsg(wrapperspb.Bytes(slices.Clone(part))); err != nil { // gRPC may use a message later
+		// Send a copy, because gRPC may still use the message after the caller has reused p.
+		if err := s.stream.SendMsg(wrapperspb.Bytes(slices.Clone(part))); err != nil {
 			return n, err
 		}
 		n += len(part)
@@ -66,13 +72,14 @@ func (s backupSender) Write(p []byte) (n int, err error) {
 	return n, nil
 }
 
-// backupCommand is the command backup.
+// backupCommand implements chief backup.
 type backupCommand struct {
 	managerFlags
 	File string `arg:"" help:"File to write the backup to, which must not exist yet, or - for standard output."`
 }
 
-// Run writes a backup to a file. The file gets its name when it is complete and on disk.
+// Run saves a backup to a file or to standard output. The file appears under its name only once it is complete and
+// synced to disk.
 func (b *backupCommand) Run(ctx context.Context, p process) error {
 	if b.File == "-" {
 		return b.receive(ctx, p.out)
@@ -80,14 +87,15 @@ func (b *backupCommand) Run(ctx context.Context, p process) error {
 	return newfile.Write(b.File, func(w *os.File) error { return b.receive(ctx, w) })
 }
 
-// receive returns nil only if w has the whole backup.
+// receive downloads a backup from the running server into w. It returns nil only if the whole backup was written.
 func (b *backupCommand) receive(ctx context.Context, w io.Writer) error {
 	return b.use(ctx, noFolderService, func(conn *grpc.ClientConn) error {
 		stream, err := conn.NewStream(ctx, &grpc.StreamDesc{ServerStreams: true}, "/"+folderService+"/Backup")
 		if err != nil {
 			return err
 		}
-		_ = stream.SendMsg(new(emptypb.Empty)) // RecvMsg has the error
+		_ = stream.SendMsg(new(emptypb.Empty)) // if sending fails, RecvMsg reports the error
+
 		for {
 			var part wrapperspb.BytesValue
 			if err := stream.RecvMsg(&part); errors.Is(err, io.EOF) {
@@ -102,10 +110,10 @@ func (b *backupCommand) receive(ctx context.Context, w io.Writer) error {
 	})
 }
 
-// scavengeCommand is the command scavenge.
+// scavengeCommand implements chief scavenge.
 type scavengeCommand struct{ managerFlags }
 
-// Run waits for the end of a scavenge.
+// Run asks the server to scavenge, waits until it has finished, and prints the number of bytes removed.
 func (s *scavengeCommand) Run(ctx context.Context, p process) error {
 	return s.use(ctx, noFolderService, func(conn *grpc.ClientConn) error {
 		var removed wrapperspb.Int64Value

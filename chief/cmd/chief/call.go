@@ -15,7 +15,7 @@ import (
 	"github.com/goeventstore/eventstore/internal/base/pemfile"
 )
 
-// managerFlags say how a command reaches the manager of a running chief serve.
+// managerFlags are the flags that admin commands share for connecting to a running chief serve.
 type managerFlags struct {
 	Address       string `default:"127.0.0.1:9000" env:"CHIEF_ADDRESS,CHIEF_MANAGER_ADDRESS" placeholder:"HOST:PORT" help:"Address of the manager port of chief serve (default: ${default})."`
 	TLS           bool   `name:"tls" help:"Connect with TLS. Implied by the other TLS flags."`
@@ -25,7 +25,7 @@ type managerFlags struct {
 	TLSServerName string `name:"tls-server-name" placeholder:"HOST" help:"Name in the server's certificate, if it differs from the host in --address."`
 }
 
-// Validate is called by kong. An error says that the command line is wrong.
+// Validate rejects an --address that is not HOST:PORT. kong calls it while parsing the command line.
 func (f *managerFlags) Validate() error {
 	if _, _, err := net.SplitHostPort(f.Address); err != nil {
 		return fmt.Errorf("--address: %q is not HOST:PORT, such as 127.0.0.1:9000", f.Address)
@@ -41,6 +41,7 @@ func (f *managerFlags) credentials() (credentials.TransportCredentials, error) {
 	if !f.usesTLS() {
 		return insecure.NewCredentials(), nil
 	}
+
 	c, err := clientTLS(pemfile.ReadFile, pemFile("--tls-ca", f.TLSCA), pemFile("--tls-cert", f.TLSCert), pemFile("--tls-key", f.TLSKey))
 	if err != nil {
 		return nil, err
@@ -49,8 +50,8 @@ func (f *managerFlags) credentials() (credentials.TransportCredentials, error) {
 	return credentials.NewTLS(c), nil
 }
 
-// use calls do with a connection to the manager, and explains an error of gRPC. missing says what to do if the port does
-// not have the method.
+// use connects to the running chief serve, calls do with the connection, and turns a gRPC error into a message for the
+// user. missing is the advice to show if the server does not implement the method.
 func (f *managerFlags) use(ctx context.Context, missing string, do func(*grpc.ClientConn) error) error {
 	security, err := f.credentials()
 	if err != nil {
@@ -62,6 +63,7 @@ func (f *managerFlags) use(ctx context.Context, missing string, do func(*grpc.Cl
 		return fmt.Errorf("--address: %w", err)
 	}
 	defer func() { _ = conn.Close() }()
+
 	err = do(conn)
 	failure, fromCall := status.FromError(err)
 	text := printable(failure.Message())

@@ -12,8 +12,8 @@
 //
 // With --connect, events are stored on the server or cluster in that connection string. Otherwise chief runs an
 // embedded server without a port, which keeps them in memory or, with --db, in a directory. The variables
-// CHIEF_CONNECT, CHIEF_DB and CHIEF_MEMORY are equivalent to these flags, and docs/programs/chief/README.md in the repository
-// lists all other variables. "chief run" is an alias for compose files that were written for Chief of State.
+// CHIEF_CONNECT, CHIEF_DB and CHIEF_MEMORY are equivalent to these flags, and docs/programs/chief/README.md in the
+// repository lists all other variables. "chief run" is an alias for compose files that were written for Chief of State.
 //
 // Once it is ready, serve prints the addresses of its ports in this order: gRPC, HTTP API, manager, and health checks
 // (/ready and /alive).

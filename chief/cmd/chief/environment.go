@@ -17,11 +17,12 @@ import (
 	"github.com/goeventstore/eventstore/internal/base/secure"
 )
 
-// environment reads variables, and collects what is wrong with them. An empty variable counts as one that is not set.
+// environment parses environment variables. It collects the errors, so that all invalid values can be reported at once.
+// An empty variable is treated as unset.
 type environment struct {
 	values  map[string]string
-	read    map[string]bool   // the variables that the program has asked for
-	unclear map[string]string // the variables with a comment or a stray quote, and what to do about it
+	read    map[string]bool   // the names looked up so far, used to detect variables that have no effect
+	unclear map[string]string // an error message for each variable whose value has a comment or a stray quote
 	errs    []error
 }
 
@@ -33,26 +34,29 @@ func newEnvironment(environ []string) *environment {
 		if e.values[name] = unquoted(value); e.values[name] == "" {
 			delete(e.values, name)
 		}
+
 		delete(e.unclear, name)
-		if problem := unclear(value); problem != "" && !strings.HasSuffix(name, "_PASSWORD") { // it can have any character
+		// Passwords are exempt from the check for comments and stray quotes, because they can contain any character.
+		if problem := unclear(value); problem != "" && !strings.HasSuffix(name, "_PASSWORD") {
 			e.unclear[name] = problem
 		}
 	}
 	return e
 }
 
-// cleanProcessVariables prepares the variables that kong and OpenTelemetry read themselves, so that quotes and spaces do
-// not matter there either.
+// cleanProcessVariables strips surrounding quotes and spaces from the CHIEF_ and OTEL_ variables of this process. kong
+// and OpenTelemetry read those variables directly, and would otherwise treat the quotes as part of the value.
 func cleanProcessVariables() error {
 	e := newEnvironment(os.Environ())
 	for _, pair := range os.Environ() {
 		given, _, _ := strings.Cut(pair, "=")
 		name := strings.TrimFunc(given, invisible)
 		if strings.HasPrefix(name, "CHIEF_") {
-			e.get(name, "") // adds the error if it is unclear
+			e.get(name, "") // records an error if the value has a comment or a stray quote
 		} else if !strings.HasPrefix(name, "OTEL_") {
 			continue
 		}
+
 		e.errs = append(e.errs, os.Unsetenv(given))
 		if value, ok := e.values[name]; ok {
 			e.errs = append(e.errs, os.Setenv(name, value))
@@ -61,7 +65,7 @@ func cleanProcessVariables() error {
 	return e.err()
 }
 
-// invisible reports whether r is a space, a line end, a byte-order mark or a space without width.
+// invisible reports whether r is whitespace, a byte-order mark or a zero-width space.
 func invisible(r rune) bool { return unicode.IsSpace(r) || r == '\ufeff' || r == '\u200b' }
 
 var (
@@ -70,8 +74,8 @@ var (
 	outerQuote = regexp.MustCompile(`^["'\x60\p{Pi}\p{Pf}„]|["'\x60\p{Pi}\p{Pf}]$`)
 )
 
-// unclear says what is wrong with a value that has a comment or a stray quote. docker run --env-file and others pass both
-// on as a part of the value. It returns "" for other values.
+// unclear returns an error message if value contains a comment or a stray quote, and "" otherwise. Tools such as docker
+// run --env-file pass both on as part of the value, which the user probably did not intend.
 func unclear(value string) string {
 	value = strings.TrimFunc(value, invisible)
 	switch {
@@ -79,14 +83,14 @@ func unclear(value string) string {
 		return ""
 	case comment.MatchString(value):
 		return `contains a comment that starts with "#": move it to its own line, or quote the value if "#" is part of it`
-	case outerQuote.MatchString(value) && !strings.Contains(value, ","): // each word of a list can have quotes
+	case outerQuote.MatchString(value) && !strings.Contains(value, ","): // list items may be quoted individually
 		return `has a stray quote: remove it, or enclose the value in a pair of " or '`
 	}
 	return ""
 }
 
-// unquoted returns a value without spaces and quotes around it. Files for containers often have quotes that no shell
-// removes.
+// unquoted strips surrounding spaces and one pair of quotes from value. Environment files for containers often contain
+// quotes, and no shell is involved to remove them.
 func unquoted(value string) string {
 	value = strings.TrimFunc(value, invisible)
 	if n := len(value); n > 1 && value[0] == value[n-1] && (value[0] == '"' || value[0] == '\'') {
@@ -95,10 +99,12 @@ func unquoted(value string) string {
 	return value
 }
 
+// get returns the value of a variable, or fallback if it is unset, and marks the variable as read.
 func (e *environment) get(name, fallback string) string {
 	if problem := e.unclear[name]; problem != "" && !e.read[name] {
-		e.errs = append(e.errs, fmt.Errorf("%s %s", name, problem)) // without the value, which can have a password
+		e.errs = append(e.errs, fmt.Errorf("%s %s", name, problem)) // omit the value: it may contain a password
 	}
+
 	e.read[name] = true
 	if value, ok := e.values[name]; ok {
 		return value
@@ -106,16 +112,18 @@ func (e *environment) get(name, fallback string) string {
 	return fallback
 }
 
-// invalid adds an error. allowed completes the sentence "the variable must be".
+// invalid records an error for a missing or invalid variable. allowed completes the sentence "NAME must be ...".
 func (e *environment) invalid(name, allowed string) {
 	if e.unclear[name] != "" {
-		return // get has named the cause
+		return // get has already reported the comment or stray quote
 	}
+
 	value, ok := e.values[name]
 	if !ok {
 		e.errs = append(e.errs, fmt.Errorf("%s is not set: it must be %s", name, allowed))
 		return
 	}
+
 	hint := ""
 	if strings.HasPrefix(value, "tcp://") && strings.HasSuffix(name, "_PORT") {
 		hint = "; Kubernetes injects this value for a Service named cos unless the pod overrides it"
@@ -131,13 +139,14 @@ func (e *environment) host(name, fallback string) string {
 	if strings.HasPrefix(host, "[") && strings.HasSuffix(host, "]") {
 		host = host[1 : len(host)-1]
 	}
+
 	if host == "" || (strings.ContainsAny(host, ":/@[] \t\r\n") && net.ParseIP(host) == nil) {
 		e.invalid(name, "a host name or an IP address, without a port")
 	}
 	return host
 }
 
-// address reads a host with a port. Without the variable it returns "".
+// address reads a variable of the form HOST:PORT. It returns "" if the variable is unset.
 func (e *environment) address(name string) string {
 	address := e.get(name, "")
 	_, port, _ := net.SplitHostPort(address)
@@ -155,7 +164,7 @@ func (e *environment) number(name string, fallback, least, most int) int {
 	return n
 }
 
-// units are those of the configuration files of Chief of State, and their usual abbreviations.
+// units lists the duration units that Chief of State's configuration accepts, and their common abbreviations.
 var units = map[string]time.Duration{
 	"ms": time.Millisecond, "milli": time.Millisecond, "millis": time.Millisecond, "millisecond": time.Millisecond, "milliseconds": time.Millisecond,
 	"s": time.Second, "sec": time.Second, "secs": time.Second, "second": time.Second, "seconds": time.Second,
@@ -166,31 +175,34 @@ var units = map[string]time.Duration{
 
 const (
 	day  = 24 * time.Hour
-	year = 365 * day // the limit of durations for which Chief of State has none
+	year = 365 * day // the upper limit for durations that Chief of State does not limit
 )
 
 var duration = regexp.MustCompile(`^(\d+(?:\.\d+)?)\s*([a-z]*)$`)
 
-// thousands matches 60.000, which is sixty in some countries and sixty thousand in others.
+// thousands matches ambiguous numbers such as 60.000, which means sixty in some countries and sixty thousand in others.
 var thousands = regexp.MustCompile(`^[1-9]\d{0,2}(\.\d{3})+\s*(ms|milli[a-z]*)?$`)
 
-// duration reads a duration such as "5s", "5 seconds" or "1m30s". A number alone has the unit that it has in Chief of State.
+// duration reads a duration such as "5s", "5 seconds" or "1m30s". A bare number is multiplied by unit, which should
+// match the unit that Chief of State uses for the variable.
 func (e *environment) duration(name string, fallback, unit, least, most time.Duration) time.Duration {
 	value := strings.ToLower(e.get(name, fallback.String()))
 	if thousands.MatchString(value) {
 		e.invalid(name, "a duration without a thousands separator, such as 60000 or 60s")
 		return fallback
 	}
+
 	d, err := time.ParseDuration(strings.ReplaceAll(value, " ", ""))
 	if parts := duration.FindStringSubmatch(value); parts != nil {
 		given := unit
 		if parts[2] != "" {
-			given = units[parts[2]] // 0 for an unknown one, which is less than any duration allowed
+			given = units[parts[2]] // an unknown unit yields 0, which fails the range check below
 		}
 		var n float64
 		n, err = strconv.ParseFloat(parts[1], 64)
 		d = time.Duration(min(n*float64(given), float64(most)+1))
 	}
+
 	if err != nil || d < least || d > most {
 		e.invalid(name, fmt.Sprintf("a duration from %v to %v, such as 5s (the default unit is %s)", least, most,
 			map[time.Duration]string{time.Second: "seconds", time.Millisecond: "milliseconds"}[unit]))
@@ -198,7 +210,7 @@ func (e *environment) duration(name string, fallback, unit, least, most time.Dur
 	return d
 }
 
-// choice reads one of several words and returns it in lower case.
+// choice reads a variable that must be one of the allowed words, ignoring case. It returns the word in lower case.
 func (e *environment) choice(name, fallback string, allowed ...string) string {
 	word := strings.ToLower(e.get(name, fallback))
 	if !slices.Contains(allowed, word) {
@@ -218,7 +230,7 @@ func (e *environment) yes(name string, fallback bool) bool {
 	return false
 }
 
-// list reads words with commas between them.
+// list reads a comma-separated list. It trims spaces and quotes from each item, and drops empty items.
 func (e *environment) list(name string) (words []string) {
 	for word := range strings.SplitSeq(e.get(name, ""), ",") {
 		if word = strings.Trim(word, "\"' \t\r\n"); word != "" {
@@ -228,7 +240,8 @@ func (e *environment) list(name string) (words []string) {
 	return words
 }
 
-// types reads the names of messages. They may be type URLs, such as type.googleapis.com/bank.v1.Account.
+// types reads a list of protobuf message names. It also accepts type URLs, such as type.googleapis.com/bank.v1.Account,
+// and strips their prefix.
 func (e *environment) types(name string) []string {
 	names := e.list(name)
 	for i, word := range names {

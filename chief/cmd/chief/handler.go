@@ -20,15 +20,15 @@ import (
 	"github.com/goeventstore/eventstore/chief"
 )
 
-// maxResponse is the size of the largest response of the write handler. It has room for the events of the largest append.
+// maxResponse is the size limit for a response from the write handler. It is large enough for the largest append.
 const maxResponse = 64 << 20
 
-// messageLimit returns the size of the largest gRPC message that the program accepts. It is at least usual, and has room
-// for the largest state with the other fields of a message.
+// messageLimit returns the size limit for incoming gRPC messages. It raises the usual limit if necessary, so that the
+// largest allowed state fits with 1 MiB to spare for the other fields.
 func messageLimit(usual, maxState int) int { return max(usual, maxState+1<<20) }
 
-// newWriter returns a Writer that calls the write handler. It does not wait for a connection, because the write handler may
-// start later than this program.
+// newWriter returns a Writer that calls the write handler. It does not wait for a connection, because the write handler
+// may start later than chief.
 func newWriter(s handlerSettings, reports *telemetry) (w chief.Writer, closeAll func() error, err error) {
 	if s.protocol == "http" {
 		w, closeAll, err = httpWriter(s, reports)
@@ -41,6 +41,7 @@ func newWriter(s handlerSettings, reports *telemetry) (w chief.Writer, closeAll 
 	if err != nil {
 		return nil, nil, fmt.Errorf("COS_WRITE_SIDE_HOST and COS_WRITE_SIDE_PORT: %w", err)
 	}
+
 	if s.useBreaker {
 		w = chief.WithBreaker(w, s.breaker)
 	}
@@ -53,6 +54,7 @@ func httpWriter(s handlerSettings, reports *telemetry) (chief.Writer, func() err
 	if s.tls {
 		base.Scheme = "https"
 	}
+
 	w, err := chief.HTTPWriter(base.String(), &http.Client{Transport: reports.traceCalls(transport), Timeout: s.timeout})
 	return w, func() error {
 		transport.CloseIdleConnections()
@@ -60,33 +62,36 @@ func httpWriter(s handlerSettings, reports *telemetry) (chief.Writer, func() err
 	}, err
 }
 
-// newTransport returns a transport without Proxy, like that of gRPC below.
+// newTransport returns the HTTP transport for calling handlers. It ignores proxy variables, as the gRPC connections do.
 func newTransport() *http.Transport {
 	return &http.Transport{
 		MaxIdleConnsPerHost: 100, IdleConnTimeout: time.Minute, TLSClientConfig: &tls.Config{MinVersion: tls.VersionTLS12},
 	}
 }
 
-// handlerPool shares the calls of the write handler among several connections.
+// handlerPool spreads the calls to a handler across several gRPC connections, round-robin.
 type handlerPool struct {
 	connections []*grpc.ClientConn
 	calls       atomic.Uint64
-	timeout     time.Duration // of a call
+	timeout     time.Duration // the time limit for each call
 }
 
-// dialHandler connects to all addresses that lookup finds for the host, and uses them in turn.
+// dialHandler creates the gRPC connections to a write or read handler. Each connection balances its calls, round-robin,
+// across all IP addresses that lookup returns for the host.
 func dialHandler(s handlerSettings, lookup lookupHost, options []grpc.DialOption) (*handlerPool, error) {
 	security := insecure.NewCredentials()
 	if s.tls {
 		security = credentials.NewTLS(&tls.Config{MinVersion: tls.VersionTLS12})
 	}
+
 	options = append(options,
 		grpc.WithTransportCredentials(security),
 		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(messageLimit(maxResponse, s.maxState))),
 		grpc.WithResolvers(lookup),
 		grpc.WithDefaultServiceConfig(`{"loadBalancingConfig": [{"round_robin": {}}]}`),
 		grpc.WithNoProxy(), // Chief of State ignores HTTPS_PROXY too
-		// The default is two minutes. A write handler that has started again would get no commands for so long.
+		// Cap the reconnect backoff at 2 seconds. With gRPC's default of two minutes, a restarted handler could get no
+		// commands for that long.
 		grpc.WithConnectParams(grpc.ConnectParams{
 			Backoff:           backoff.Config{BaseDelay: 100 * time.Millisecond, Multiplier: 1.6, Jitter: 0.2, MaxDelay: 2 * time.Second},
 			MinConnectTimeout: 5 * time.Second,
@@ -95,6 +100,7 @@ func dialHandler(s handlerSettings, lookup lookupHost, options []grpc.DialOption
 	if s.keepalive.enabled {
 		options = append(options, grpc.WithKeepaliveParams(s.keepalive.parameters()))
 	}
+
 	p := &handlerPool{timeout: s.timeout}
 	for range s.connections {
 		conn, err := grpc.NewClient("dns:///"+net.JoinHostPort(s.host, strconv.Itoa(s.port)), options...)
@@ -110,14 +116,14 @@ func (p *handlerPool) next() *grpc.ClientConn {
 	return p.connections[p.calls.Add(1)%uint64(len(p.connections))]
 }
 
-// Invoke is called by chief.RemoteWriter.
+// Invoke sends a unary call over the next connection in the pool, and applies the call timeout.
 func (p *handlerPool) Invoke(ctx context.Context, method string, args, reply any, opts ...grpc.CallOption) error {
 	ctx, cancel := context.WithTimeout(ctx, p.timeout)
 	defer cancel()
 	return p.next().Invoke(ctx, method, args, reply, opts...)
 }
 
-// NewStream completes the interface. A write handler has no streams.
+// NewStream exists only to satisfy grpc.ClientConnInterface. Handlers have no streaming methods.
 func (p *handlerPool) NewStream(ctx context.Context, desc *grpc.StreamDesc, method string, opts ...grpc.CallOption) (grpc.ClientStream, error) {
 	return p.next().NewStream(ctx, desc, method, opts...)
 }

@@ -13,16 +13,17 @@ import (
 	"github.com/goeventstore/eventstore"
 )
 
-// The program is ready while EventStore replies within pingTimeout. It asks again after pingInterval.
+// The readiness check pings the event store every pingInterval. A ping that takes longer than pingTimeout fails.
 const (
 	pingTimeout  = 3 * time.Second
 	pingInterval = time.Second
 )
 
-// services are the names that clients ask the health service for. The empty one stands for the whole program.
+// services lists the service names that gRPC health checks can ask about. The empty name means the whole server.
 var services = []string{"", "chief_of_state.v1.ChiefOfStateService"}
 
-// watch keeps the state of the health service until ctx ends or the function that it returns is called.
+// watch pings the event store periodically and publishes the result as the gRPC health status. It runs until ctx is
+// done or stop is called.
 func watch(ctx context.Context, client *eventstore.Client, state *health.Server) (stop func()) {
 	ctx, cancel := context.WithCancel(ctx)
 	check := func() {
@@ -36,6 +37,7 @@ func watch(ctx context.Context, client *eventstore.Client, state *health.Server)
 			state.SetServingStatus(name, status)
 		}
 	}
+
 	check()
 	var done sync.WaitGroup
 	done.Go(func() {
@@ -50,13 +52,14 @@ func watch(ctx context.Context, client *eventstore.Client, state *health.Server)
 			}
 		}
 	})
+
 	return func() {
 		cancel()
 		done.Wait()
 	}
 }
 
-// healthPages has the probes for containers, with the paths of Chief of State.
+// healthPages serves the liveness and readiness probes for containers, at the same paths as Chief of State.
 func healthPages(state *health.Server) http.Handler {
 	pages := http.NewServeMux()
 	pages.HandleFunc("GET /alive", func(w http.ResponseWriter, _ *http.Request) {

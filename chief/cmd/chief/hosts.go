@@ -11,14 +11,15 @@ import (
 	"strings"
 )
 
-// hosts are the names under which clients may call the HTTP API. One that begins with a dot stands for all names that end
-// with it, and "*" stands for all names.
+// hosts is the allowlist of host names for the HTTP API. An entry that starts with a dot matches every name with that
+// suffix, and "*" matches all names.
 //
-// The owner of a web page can let its name point to 127.0.0.1 or to a private address. A browser then allows the page to
-// call the API (DNS rebinding). Such a request has the public name of the page in its header Host.
+// The list protects against DNS rebinding. In that attack, the owner of a web page points its domain at 127.0.0.1 or a
+// private address, and the browser then lets the page call the API. Such a request still carries the page's public
+// domain in its Host header, so it can be rejected.
 type hosts []string
 
-// privateHosts are names that nobody can register in the public DNS.
+// privateHosts are domains that are always allowed, because nobody can register them in the public DNS.
 var privateHosts = hosts{".localhost", ".local", ".internal", ".home.arpa", ".svc"}
 
 var hostPattern = regexp.MustCompile(`^(\*|\.?[a-z0-9_-]+(\.[a-z0-9_-]+)*)$`)
@@ -36,7 +37,8 @@ func (e *environment) hosts(name string) (h hosts) {
 // namespaceDomain matches the first search domain of a pod in Kubernetes, such as bank.svc.cluster.local.
 var namespaceDomain = regexp.MustCompile(`(?m)^search\s+(([a-z0-9-]+)\.svc\.[a-z0-9.-]*[a-z0-9])`)
 
-// serviceHosts returns the names of the Services in the namespace of a pod. resolvConf is the text of its /etc/resolv.conf.
+// serviceHosts returns the domain suffixes of the Kubernetes Services in this pod's namespace. It finds the namespace
+// in resolvConf, the contents of /etc/resolv.conf.
 func serviceHosts(resolvConf []byte) hosts {
 	if found := namespaceDomain.FindSubmatch(resolvConf); found != nil {
 		return hosts{"." + string(found[1]), "." + string(found[2])}
@@ -44,12 +46,14 @@ func serviceHosts(resolvConf []byte) hosts {
 	return nil
 }
 
-// allow reports whether a header Host is an IP address, a name without a dot, or one of h.
+// allow reports whether a request with this Host header may be served. IP addresses and names without a dot are always
+// allowed. Other names must match the allowlist.
 func (h hosts) allow(host string) bool {
 	if name, _, err := net.SplitHostPort(host); err == nil {
 		host = name
 	}
 	host = strings.TrimSuffix(strings.ToLower(strings.Trim(host, "[]")), ".")
+
 	if _, err := netip.ParseAddr(host); err == nil || !strings.Contains(host, ".") {
 		return true
 	}
@@ -58,17 +62,19 @@ func (h hosts) allow(host string) bool {
 	})
 }
 
-// check refuses requests for other hosts. With TLS it refuses none, because a browser compares the name with the
-// certificate.
+// check is middleware that rejects a request whose Host header is not allowed. Requests over TLS are exempt, because a
+// browser already verifies the host name against the certificate.
 func (h hosts) check(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.TLS == nil && !h.allow(r.Host) {
 			text := fmt.Sprintf("chief does not serve the host %.300q: add its name to the variable CHIEF_HTTP_HOSTS", r.Host)
 			w.Header().Set("Content-Type", "application/json")
 			w.WriteHeader(http.StatusForbidden)
-			_ = json.NewEncoder(w).Encode(map[string]string{"error": text, "code": "PERMISSION_DENIED"}) // fails if the client has gone
+			// Writing fails only if the client has disconnected, so ignore the error.
+			_ = json.NewEncoder(w).Encode(map[string]string{"error": text, "code": "PERMISSION_DENIED"})
 			return
 		}
+
 		next.ServeHTTP(w, r)
 	})
 }

@@ -20,7 +20,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 )
 
-// importCommand is the command import.
+// importCommand implements chief import.
 type importCommand struct {
 	Connect string   `env:"CHIEF_CONNECT" placeholder:"CONNECTION" help:"Connection string of the server or cluster to import into, as for chief serve."`
 	DB      string   `name:"db" env:"CHIEF_DB" placeholder:"DIR" help:"Directory to import into, for chief serve --db. It must not be in use by another process."`
@@ -29,7 +29,7 @@ type importCommand struct {
 	Skip    []string `sep:"none" placeholder:"ENTITY" help:"Exclude the entity with this ID. Can be repeated."`
 }
 
-// Help is called by kong. It is the text below the summary.
+// Help returns the text that --help shows below the command's summary.
 func (*importCommand) Help() string {
 	return "Entities keep their states and revisions, and read sides resume from their offsets. " +
 		"Stream names start with COS_SERVICE_NAME, so each application needs its own. The old database is not modified. " +
@@ -37,7 +37,7 @@ func (*importCommand) Help() string {
 		"See docs/programs/chief/migration.md for the steps."
 }
 
-// Validate is called by kong. An error says that the command line is wrong.
+// Validate checks the flags that choose where to store the events. kong calls it while parsing the command line.
 func (c *importCommand) Validate() error {
 	if c.Connect == "" && c.DB == "" && !c.DryRun {
 		return errors.New("choose a store with --connect or --db, or use --dry-run")
@@ -45,12 +45,14 @@ func (c *importCommand) Validate() error {
 	return (&serve{Connect: c.Connect, DB: c.DB}).Validate()
 }
 
-// database returns how to connect to the database of Chief of State.
+// database returns the connection settings for Chief of State's PostgreSQL database, from --journal or else from the
+// COS_DB_ variables.
 func (c *importCommand) database(e *environment) (*pgx.ConnConfig, error) {
 	if c.Journal != "" {
 		return parseJournal(c.Journal)
 	}
-	// The defaults are those of Chief of State.
+
+	// Use the same defaults as Chief of State.
 	source := url.URL{
 		Scheme:   "postgres",
 		Host:     net.JoinHostPort(e.host("COS_DB_HOST", "localhost"), strconv.Itoa(e.number("COS_DB_PORT", 5432, 1, 65535))),
@@ -61,19 +63,23 @@ func (c *importCommand) database(e *environment) (*pgx.ConnConfig, error) {
 	return pgx.ParseConfig(source.String())
 }
 
-// otherURL matches the beginning of a URL, also a mistyped one. pgx would read it as the name of a setting.
+// otherURL matches input that looks like a URL, even with a mistyped scheme. We reject unknown schemes ourselves,
+// because pgx would misread the URL as the name of a key=value setting.
 var otherURL = regexp.MustCompile(`^[^=]*[:/@]`)
 
-// parseJournal parses the value of --journal. The errors of pgx quote it, and do not find the password in a mistyped one.
+// parseJournal parses the connection string given with --journal. It removes the string from pgx's errors, because pgx
+// cannot find and hide the password if the string is malformed.
 func parseJournal(text string) (*pgx.ConnConfig, error) {
 	const want = "want postgres://user:password@host:5432/database, with special characters escaped as in any URL, such as %40 for @" //nolint:gosec // an example
 	if !strings.HasPrefix(text, "postgres://") && !strings.HasPrefix(text, "postgresql://") && otherURL.MatchString(text) {
 		return nil, errors.New("--journal: unknown scheme; " + want)
 	}
+
 	config, err := pgx.ParseConfig(text)
 	if failed := (*pgconn.ParseConfigError)(nil); errors.As(err, &failed) {
 		failed.ConnString = ""
-		problem, _, _ := strings.Cut(strings.TrimPrefix(failed.Error(), "cannot parse ``: "), " (") // the cause can quote a part
+		// Drop the cause in parentheses too, because it can quote part of the connection string.
+		problem, _, _ := strings.Cut(strings.TrimPrefix(failed.Error(), "cannot parse ``: "), " (")
 		if file := (*fs.PathError)(nil); errors.As(err, &file) {
 			problem += ": " + file.Error()
 		}
@@ -85,7 +91,7 @@ func parseJournal(text string) (*pgx.ConnConfig, error) {
 // importMaxStateBytes is the default of chief.Config.MaxStateBytes.
 const importMaxStateBytes = 3 << 20
 
-// Run imports the journal.
+// Run copies the entities and read side progress from Chief of State's database, and prints a summary.
 func (c *importCommand) Run(ctx context.Context, p process) (err error) {
 	env := newEnvironment(p.environ)
 	service := env.category("COS_SERVICE_NAME", "chiefofstate")
@@ -97,27 +103,31 @@ func (c *importCommand) Run(ctx context.Context, p process) (err error) {
 	}
 	source, err := c.database(env)
 	if env.err() != nil {
-		return env.err() // database has used a value that is not valid
+		return env.err() // check this first: an invalid variable may be the cause of err
 	}
 	if err != nil {
 		return err
 	}
+
 	log := s.logger(p.err)
 	defer func() {
 		if err != nil && ctx.Err() != nil {
 			err = errors.New("the import was interrupted: run the same command again to resume")
 		}
 	}()
+
 	old, err := openJournal(ctx, source, c.Skip)
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, old.close(ctx)) }()
+
 	oldSides, err := old.readSides(ctx)
 	if err != nil {
 		return err
 	}
 	sides := newSideImport(oldSides, shards)
+
 	var total totals
 	if c.DryRun {
 		total, err = check(ctx, log, old, 0)
@@ -127,10 +137,12 @@ func (c *importCommand) Run(ctx context.Context, p process) (err error) {
 	if err != nil {
 		return err
 	}
+
 	if _, err := fmt.Fprintf(p.out, "entities: %d\nevents: %d\ndeleted events: %d\n", total.entities, total.events, total.revisions-total.events); err != nil {
 		return err
 	}
-	// The import does not need the files with the read sides. So their errors are left to chief serve.
+	// Ignore errors in the read side configuration. The import needs it only for the summary, and chief serve reports
+	// them.
 	if err := sides.print(p.out, readReadSides(newEnvironment(p.environ)).sides, !c.DryRun); err != nil {
 		return err
 	}
@@ -140,23 +152,26 @@ func (c *importCommand) Run(ctx context.Context, p process) (err error) {
 	})
 }
 
-// store stores the events, and then the positions of the read sides.
+// store validates the journal, copies its events to the event store, and then saves the checkpoints of the read sides.
 func (c *importCommand) store(ctx context.Context, log *slog.Logger, old *journal, service string, sides *sideImport) (total totals, err error) {
 	client, _, closeStore, err := (&serve{Connect: c.Connect, DB: c.DB}).open(ctx, log, nil)
 	if err != nil {
 		return total, err
 	}
 	defer func() { err = errors.Join(err, closeStore()) }()
+
 	i := newImporter(old, client, service)
 	start, err := old.lastImported(ctx, i.has)
 	if err != nil {
 		return total, err
 	}
-	// Nothing is stored before all events are checked. Otherwise chief could continue with an old state of an entity,
-	// because its last event cannot be read.
+
+	// Check all events before storing any. Otherwise, an unreadable last event would leave its entity in an outdated
+	// state, and chief could continue from that state.
 	if total, err = check(ctx, log, old, start); err != nil {
 		return total, err
 	}
+
 	stored, err := newComparison(ctx, log, i, sides)
 	if err != nil {
 		return total, err
@@ -170,29 +185,34 @@ func (c *importCommand) store(ctx context.Context, log *slog.Logger, old *journa
 		log.LogAttrs(ctx, slog.LevelWarn, "keeping events that chief stored and the journal does not have; if they are from a trial run, "+
 			"import into a different server or under a different COS_SERVICE_NAME", slog.Int64("events", stored.newer))
 	}
+
 	if err := i.store(ctx, log, start, total); err != nil || stored.byStream {
 		return total, err
 	}
-	// The read sides need the positions of the new events. This also finds an import of another journal at the same time.
+
+	// Read the new events back, because the read sides need their log positions. This also detects a concurrent import
+	// of another journal.
 	if err := stored.run(ctx, total.left); len(stored.problems) > 0 {
 		return total, errors.Join(err, errors.New("another program stored events during the import: "+otherEventsAdvice))
 	} else if err != nil {
 		return total, err
 	}
+
 	return total, sides.store(ctx, client, service, stored.end)
 }
 
-// totals are the numbers of a journal.
+// totals holds the counts of a journal's entities and events, for progress logs and the summary.
 type totals struct {
 	entities, events int64
-	revisions        int64 // of all entities together
-	left             int64 // events after the last one that was imported before
+	revisions        int64 // the sum of the latest revisions of all entities
+	left             int64 // the number of events that earlier imports have not reached
 }
 
-// maxProblems is how many problems are reported at most.
+// maxProblems caps the number of invalid events or conflicting entities that an import reports.
 const maxProblems = 100
 
-// check returns an error for each event after start that cannot be imported.
+// check verifies that the import can decode every journal event after start, and the latest state of every entity. It
+// returns the journal's totals, and an error that lists the invalid events.
 func check(ctx context.Context, log *slog.Logger, old *journal, start int64) (t totals, err error) {
 	if t.events, err = old.count(ctx, 0); err != nil {
 		return t, err
@@ -200,13 +220,15 @@ func check(ctx context.Context, log *slog.Logger, old *journal, start int64) (t 
 	if t.left, err = old.count(ctx, start); err != nil {
 		return t, err
 	}
+
 	var problems []error
 	decode := func(r row) {
-		// The last event of an entity is decoded twice.
+		// Report each problem only once, although both loops below decode an entity's last event.
 		if _, err := r.decode(); err != nil && !slices.ContainsFunc(problems, func(p error) bool { return p.Error() == err.Error() }) {
 			problems = append(problems, err)
 		}
 	}
+
 	for r, err := range progress(ctx, log, "check events", t.left, old.events(ctx, start)) {
 		if err != nil {
 			return t, err
@@ -215,6 +237,7 @@ func check(ctx context.Context, log *slog.Logger, old *journal, start int64) (t 
 			break
 		}
 	}
+
 	for r, err := range old.entities(ctx) {
 		if err != nil {
 			return t, err
@@ -228,13 +251,14 @@ func check(ctx context.Context, log *slog.Logger, old *journal, start int64) (t 
 			t.revisions += r.revision
 		}
 	}
+
 	if len(problems) > 0 {
 		return t, errors.Join(append(problems, errors.New("nothing was stored: repair these events, or exclude their entities with --skip ID"))...)
 	}
 	return t, nil
 }
 
-// progress logs how many of the rows the caller has done, at the beginning and every few seconds.
+// progress wraps rows so that iterating over them logs how many are done, at the start and then every few seconds.
 func progress[T any](ctx context.Context, log *slog.Logger, step string, total int64, rows iter.Seq2[T, error]) iter.Seq2[T, error] {
 	return func(yield func(T, error) bool) {
 		done, next := 0, time.Now()
@@ -244,6 +268,7 @@ func progress[T any](ctx context.Context, log *slog.Logger, step string, total i
 				next = time.Now().Add(5 * time.Second)
 			}
 		}
+
 		report()
 		for r, err := range rows {
 			if !yield(r, err) {

@@ -17,17 +17,18 @@ import (
 	"github.com/goeventstore/eventstore/chief/chiefpb"
 )
 
-// comparison compares the stored events of a service with a journal, and passes them on to the import of the read sides.
+// comparison verifies that the events in the event store match the journal being imported. It also passes the events to
+// the read side import, which computes checkpoints from them.
 type comparison struct {
 	*importer
 	sides *sideImport
 	log   *slog.Logger
 
-	byStream bool                  // the user may not read $all, so only the streams of the journal's entities are read
-	end      eventstore.Checkpoint // after the last event of $all that was compared
-	newer    int64                 // events that chief has stored after those of the journal
+	byStream bool                  // true if reading $all is denied, so each journal entity's stream is read instead
+	end      eventstore.Checkpoint // the position in $all after the last compared event
+	newer    int64                 // the number of events that chief has stored beyond the end of the journal
 
-	refused  map[string]bool // the entities that have a problem
+	refused  map[string]bool // the entities whose mismatch has already been reported
 	problems []error
 }
 
@@ -37,6 +38,7 @@ func newComparison(ctx context.Context, log *slog.Logger, i *importer, sides *si
 	if c.byStream = errors.Is(err, eventstore.ErrAccessDenied); !c.byStream {
 		return c, err
 	}
+
 	if len(sides.sides) > 0 {
 		return nil, fmt.Errorf("import the read sides: connect as a user with permission to read $all: %w", err)
 	}
@@ -44,7 +46,8 @@ func newComparison(ctx context.Context, log *slog.Logger, i *importer, sides *si
 	return c, nil
 }
 
-// run compares the events that were stored since its last call. It returns an error for each entity that differs.
+// run compares the events stored since its previous call with the journal. It returns a joined error that names each
+// mismatched entity, up to maxProblems.
 func (c *comparison) run(ctx context.Context, total int64) error {
 	var page []eventstore.ResolvedEvent
 	size := 0
@@ -53,12 +56,14 @@ func (c *comparison) run(ctx context.Context, total int64) error {
 			return fmt.Errorf("read the stored events: %w", err)
 		}
 		if strings.HasPrefix(e.Event.Type, "$") {
-			continue // a link, or the end of a deleted stream
+			continue // skip system events, such as links and the tombstones of deleted streams
 		}
+
 		page = append(page, e.Clone())
 		if size += len(e.Event.Data); len(page) < maxPending && size < maxBytes {
 			continue
 		}
+
 		if err := c.comparePage(ctx, page); err != nil {
 			return err
 		}
@@ -66,24 +71,28 @@ func (c *comparison) run(ctx context.Context, total int64) error {
 			break
 		}
 	}
+
 	if err := c.comparePage(ctx, page); err != nil {
 		return err
 	}
 	return errors.Join(c.problems...)
 }
 
-// stored returns the events that run has to compare.
+// stored reads the service's events that have not been compared yet from $all. Without permission for $all, it reads
+// the whole stream of each entity in the journal.
 func (c *comparison) stored(ctx context.Context) iter.Seq2[eventstore.ResolvedEvent, error] {
 	raw, leader := eventstore.RawLinks(), eventstore.RequireLeader(true)
 	if !c.byStream {
 		return c.client.ReadStream(ctx, eventstore.AllStreams, c.end, eventstore.StreamPrefix(c.stream("")), raw, leader)
 	}
+
 	return func(yield func(eventstore.ResolvedEvent, error) bool) {
 		for r, err := range c.journal.entities(ctx) {
 			if err != nil {
 				yield(eventstore.ResolvedEvent{}, err)
 				return
 			}
+
 			for e, err := range c.client.ReadStream(ctx, c.stream(r.id), eventstore.Start, raw, leader) {
 				if !errors.Is(err, eventstore.ErrStreamNotFound) && (!yield(e, err) || err != nil) {
 					return
@@ -98,6 +107,7 @@ func (c *comparison) comparePage(ctx context.Context, page []eventstore.Resolved
 	for n, e := range page {
 		ids[n], revisions[n] = strings.TrimPrefix(e.Event.Stream, c.stream("")), e.Event.Number+1
 	}
+
 	return c.journal.counterparts(ctx, ids, revisions, len(c.sides.sides) > 0, func(n int, old *counterpart) {
 		c.compare(page[n].Event, old)
 		if !c.byStream {
@@ -106,19 +116,24 @@ func (c *comparison) comparePage(ctx context.Context, page []eventstore.Resolved
 	})
 }
 
-// compare compares one event.
+// compare checks one stored event against old, the journal's data for the same revision, and records any mismatch. It
+// also reports the event to the read side import.
 func (c *comparison) compare(e *eventstore.Event, old *counterpart) {
 	stored := new(chiefpb.StoredEvent)
 	isImported := e.ID == c.eventID(old.id, old.revision) && proto.Unmarshal(e.Data, stored) == nil
 	switch {
 	case !isImported:
 		c.sides.add(old.id, c.end, 0, nil)
-	case stored.GetEvent() != nil && old.ordering > 0: // Chief of State sends nothing if it has deleted all rows of an entity
+	// An ordering of 0 means that this event's row and all later rows of the entity were removed. Chief of State would
+	// deliver none of them, so they do not count as unhandled.
+	case stored.GetEvent() != nil && old.ordering > 0:
 		c.sides.add(old.id, c.end, old.ordering, old.tags)
 	}
+
 	if c.refused[old.id] || len(c.problems) == maxProblems || slices.Contains(c.journal.skip, old.id) {
 		return
 	}
+
 	var reason string
 	switch {
 	case !isImported && old.revision > old.last:
@@ -138,35 +153,39 @@ func (c *comparison) compare(e *eventstore.Event, old *counterpart) {
 	}
 }
 
-// otherEvents is the beginning of the error for an entity that differs. $all has the events of a deleted stream until a scavenge.
+// otherEvents returns the start of the error message for a stream that conflicts with the journal. The message mentions
+// deletion because a deleted stream's events stay in $all until a scavenge.
 func otherEvents(stream string) string {
 	return fmt.Sprintf("the stream %q has events that differ from the journal, or had them before it was deleted", stream)
 }
 
-// otherEventsAdvice is the end of this error.
+// otherEventsAdvice tells the user what to do when the stored events conflict with the journal.
 const otherEventsAdvice = "use a separate server or COS_SERVICE_NAME for each application and trial run, or exclude entities with --skip ID"
 
-// counterpart is what a journal has for one revision of an entity.
+// counterpart holds the journal's data for one revision of an entity, for comparison with the stored event.
 type counterpart struct {
-	// row has the event, or else a snapshot, or else no payload. If the event is no longer there, the ordering and the tags
-	// are those of the entity's next event: a read side that has handled that one is past this one too.
+	// row holds the event, or a snapshot if the event was removed, or no payload if neither exists. For a removed
+	// event, the ordering and tags come from the entity's next event, because a read side that has handled the next
+	// event is also past the removed one.
 	row
 	tags []string
-	live bool  // the event is there, and is not marked as deleted
-	last int64 // the last revision of the entity, or 0
+	live bool  // true if the event's row exists and is not marked as deleted
+	last int64 // the entity's latest revision in the journal, or 0 if the journal does not have the entity
 }
 
-// matches reports whether an import of this journal can have stored an event.
+// matches reports whether the stored event could have come from importing this revision of the journal.
 func (c *counterpart) matches(stored *chiefpb.StoredEvent) bool {
-	isFiller := int64(stored.GetMeta().GetRevisionNumber()) != c.revision // see importer.extend
+	// The import fills gaps in the journal with placeholder events, which lack a revision number of their own.
+	isFiller := int64(stored.GetMeta().GetRevisionNumber()) != c.revision
 	if c.payload == nil || isFiller {
 		return !c.live
 	}
+
 	e, err := c.decode()
 	if err != nil {
 		return false
 	}
-	if !c.live && (e.GetEvent() == nil || stored.GetEvent() == nil) { // one of them is from a snapshot
+	if !c.live && (e.GetEvent() == nil || stored.GetEvent() == nil) { // a snapshot has no event to compare
 		return proto.Equal(e.GetResultingState(), stored.GetResultingState()) && proto.Equal(e.GetMeta().GetRevisionDate(), stored.GetMeta().GetRevisionDate())
 	}
 	return proto.Equal(e, stored)
@@ -188,22 +207,26 @@ LEFT JOIN LATERAL (
 ) found (serializer, manifest, payload) ON true
 ORDER BY n`
 
-// counterparts calls found for each id with its revision, in their order. It has one row in memory at a time.
+// counterparts looks up each pair of entity ID and revision in the journal, and calls found with the results in order.
+// It keeps only one row in memory at a time.
 func (j *journal) counterparts(ctx context.Context, ids []string, revisions []int64, withTags bool, found func(n int, c *counterpart)) error {
 	tags := `NULL::text[]`
 	if withTags {
 		tags = `ARRAY(SELECT tag::text FROM event_tag WHERE event_id = e.ordering)`
 	}
-	// PostgreSQL refuses some ids that chief accepts. No entity has the empty id.
+
+	// PostgreSQL rejects IDs with NUL bytes or invalid UTF-8, which chief accepts. Look those up as the empty ID, which
+	// matches no entity.
 	valid := slices.Clone(ids)
 	for n, id := range ids {
 		if strings.Contains(id, "\x00") || !utf8.ValidString(id) {
 			valid[n] = ""
 		}
 	}
+
 	var c counterpart
 	n := 0
-	rows, _ := j.tx.Query(ctx, fmt.Sprintf(pageOfCounterparts, tags), valid, revisions) // ForEachRow returns the error
+	rows, _ := j.tx.Query(ctx, fmt.Sprintf(pageOfCounterparts, tags), valid, revisions) // ForEachRow reports any query error
 	_, err := pgx.ForEachRow(rows, []any{&c.ordering, &c.tags, &c.live, &c.last, &c.serializer, &c.manifest, &c.payload}, func() error {
 		c.id, c.revision = ids[n], revisions[n]
 		found(n, &c)

@@ -13,23 +13,25 @@ import (
 	"github.com/goeventstore/eventstore/chief/readside"
 )
 
-// sideImport finds where the read sides of Chief of State continue in chief. It gets all stored events of the service, in the
-// order of the log. Each shard of chief continues before its first event that the old read side has not handled. So the two
-// systems need neither the same shards nor the same order of events.
+// sideImport computes the checkpoints from which Chief of State's read sides resume in chief.
+//
+// It is given all stored events of the service in log order. Each shard in chief resumes just before its first event
+// that the old read side has not handled. The two systems can therefore differ in their shards and in the order of
+// events.
 type sideImport struct {
 	sides  []*importedSide
-	shards int // of chief
+	shards int // the number of shards in chief
 
-	tags      map[string]bool // the old shards that have events
-	resharded bool            // an entity has another shard in chief
+	tags      map[string]bool // the set of Chief of State's shards that have events
+	resharded bool            // true if any entity belongs to a different shard in chief than before
 }
 
 type importedSide struct {
 	*oldSide
 	shards  []readside.ImportedShard
-	waiting []bool // the shard has an event that is not handled. Its From is set then
-	again   int64  // handled events that are after the From of their shard
-	kept    bool   // chief has its own progress of the read side
+	waiting []bool // per shard: true once an unhandled event was found and the checkpoint set before it
+	again   int64  // the number of already handled events that chief will deliver again
+	kept    bool   // true if chief already had progress for this read side, so the import left it unchanged
 }
 
 func newSideImport(old []*oldSide, shards int) *sideImport {
@@ -40,14 +42,15 @@ func newSideImport(old []*oldSide, shards int) *sideImport {
 	return s
 }
 
-// add notes an event that read handlers can get. before is the checkpoint before it. Without tags, no old read side has
-// handled the event.
+// add updates the checkpoints of all read sides for the next deliverable event in the log. before is the checkpoint
+// just before the event. An event without tags counts as unhandled by every read side.
 func (s *sideImport) add(entity string, before eventstore.Checkpoint, ordering int64, tags []string) {
 	number := readside.ShardOf(entity, s.shards)
 	for _, tag := range tags {
 		s.tags[tag] = true
 		s.resharded = s.resharded || tag != strconv.Itoa(number)
 	}
+
 	for _, side := range s.sides {
 		if slices.ContainsFunc(tags, func(tag string) bool { return side.paused[tag] }) {
 			side.shards[number].Paused = true
@@ -61,13 +64,15 @@ func (s *sideImport) add(entity string, before eventstore.Checkpoint, ordering i
 	}
 }
 
-// isPaused reports whether all shards of an old read side are paused. The tables do not say how many there are.
+// isPaused reports whether every shard of a Chief of State read side is paused. The database does not record the number
+// of shards, so we check each shard that has a pause flag, an offset or an event.
 func (s *sideImport) isPaused(side *oldSide) bool {
 	known := slices.Concat(slices.Collect(maps.Keys(side.paused)), slices.Collect(maps.Keys(side.offsets)), slices.Collect(maps.Keys(s.tags)))
 	return !slices.ContainsFunc(known, func(shard string) bool { return !side.paused[shard] })
 }
 
-// store stores the checkpoints and the pauses. end is the checkpoint after the last event of the service.
+// store saves the checkpoint and paused state of every shard. A shard with no unhandled events resumes at end, the
+// checkpoint after the service's last event.
 func (s *sideImport) store(ctx context.Context, client *eventstore.Client, service string, end eventstore.Checkpoint) error {
 	sides := make(map[string][]readside.ImportedShard)
 	for _, side := range s.sides {
@@ -83,6 +88,7 @@ func (s *sideImport) store(ctx context.Context, client *eventstore.Client, servi
 			sides[side.id] = side.shards
 		}
 	}
+
 	kept, err := readside.Import(ctx, client, readside.Config{Service: service, Shards: s.shards}, sides)
 	for _, side := range s.sides {
 		side.kept = slices.Contains(kept, side.id)
@@ -90,7 +96,8 @@ func (s *sideImport) store(ctx context.Context, client *eventstore.Client, servi
 	return err
 }
 
-// print writes a line for each read side of the database or the configuration.
+// print writes the read sides' part of the import summary. It has one line for each read side that is in the old
+// database or in the configuration.
 func (s *sideImport) print(out io.Writer, configured []readSideSettings, isStored bool) error {
 	var b strings.Builder
 	for _, side := range s.sides {
@@ -117,11 +124,13 @@ func (s *sideImport) print(out io.Writer, configured []readSideSettings, isStore
 		}
 		b.WriteString("\n")
 	}
+
 	for _, c := range configured {
 		if !slices.ContainsFunc(s.sides, func(side *importedSide) bool { return side.id == c.id }) {
 			fmt.Fprintf(&b, "read side %q: the database has no offset for it, so it will receive all events\n", c.id)
 		}
 	}
+
 	_, err := io.WriteString(out, b.String())
 	return err
 }

@@ -13,21 +13,23 @@ import (
 	"github.com/goeventstore/eventstore/chief/chiefpb"
 )
 
-// journal reads the tables of Chief of State. It sees them as they were when it was opened, and cannot change them.
+// journal reads Chief of State's PostgreSQL tables. It uses one read-only transaction, so it sees a consistent
+// snapshot.
 type journal struct {
 	conn *pgx.Conn
 	tx   pgx.Tx
-	skip []string // the ids of entities that are left out
+	skip []string // the IDs of the entities to exclude from the import
 }
 
-// oldestSchema is the first version of the tables that journal can read.
+// oldestSchema is the oldest version of Chief of State's database schema that the import supports.
 const oldestSchema = 5
 
-// updateTables is the advice for older tables. Later versions of Chief of State cannot update them.
+// updateTables tells the user how to upgrade an old schema. It names version 0.8.2 because later versions of Chief of
+// State cannot perform that upgrade.
 const updateTables = "make a backup and start version 0.8.2 of namely/chief-of-state once, which upgrades the schema"
 
 func openJournal(ctx context.Context, config *pgx.ConnConfig, skip []string) (j *journal, err error) {
-	// A pooler such as PgBouncer refuses connections that ask for a schema.
+	// Select the schema after connecting, because poolers such as PgBouncer reject search_path as a startup parameter.
 	schema := config.RuntimeParams["search_path"]
 	delete(config.RuntimeParams, "search_path")
 	conn, err := pgx.ConnectConfig(ctx, config)
@@ -39,12 +41,15 @@ func openJournal(ctx context.Context, config *pgx.ConnConfig, skip []string) (j 
 			err = errors.Join(err, conn.Close(ctx))
 		}
 	}()
+
 	tx, err := conn.BeginTx(ctx, pgx.TxOptions{IsoLevel: pgx.RepeatableRead, AccessMode: pgx.ReadOnly})
 	if err != nil {
 		return nil, err
 	}
-	// Without statistics, such as after a restore, PostgreSQL would sort the whole table for each page. Where it cannot
-	// avoid a small sort, it expects a long query and would compile it, which takes a second.
+
+	// Discourage sorting. Without table statistics, such as after a restore, PostgreSQL would sort the whole table for
+	// each page. Disable JIT too: any remaining small sort now makes a query look expensive, and compiling the query
+	// would take a second.
 	if _, err := tx.Exec(ctx, `SET LOCAL enable_sort = off; SET LOCAL jit = off`); err != nil {
 		return nil, err
 	}
@@ -53,7 +58,9 @@ func openJournal(ctx context.Context, config *pgx.ConnConfig, skip []string) (j 
 			return nil, err
 		}
 	}
-	j = &journal{conn, tx, append([]string{}, skip...)} // a nil slice would be NULL in a query
+
+	j = &journal{conn, tx, append([]string{}, skip...)} // never nil: a query would treat a nil slice as NULL
+
 	found, err := j.hasTable(ctx, "cos_migrations")
 	if err == nil && !found {
 		err = errors.New("the table cos_migrations is missing: check the database and the schema. If they are right, " + updateTables)
@@ -77,43 +84,48 @@ func (j *journal) close(ctx context.Context) error {
 	return j.conn.Close(ctx)
 }
 
-// row is an event or a snapshot in the tables.
+// row is an event or a snapshot, as read from Chief of State's tables.
 type row struct {
-	ordering   int64 // where the event is in the journal
+	ordering   int64 // the event's position in the journal, across all entities
 	id         string
-	revision   int64 // 0 if an entity has no state
+	revision   int64 // the entity's revision after this event; 0 if the entity has no state
 	serializer int32
 	manifest   string
 	payload    []byte
 }
 
-// decode returns the event with the state after it. The event is missing if the row is a snapshot.
+// decode parses the row's payload into an event and its resulting state. For a snapshot, only the state is returned.
 func (r *row) decode() (*chiefpb.StoredEvent, error) {
 	problem := func(format string, args ...any) (*chiefpb.StoredEvent, error) {
 		return nil, fmt.Errorf("entity %q, revision %d: %w", r.id, r.revision, fmt.Errorf(format, args...))
 	}
+
 	const events, states = "chief_of_state.v1.EventWrapper", "chief_of_state.v1.StateWrapper"
 	if r.serializer != 5001 || r.manifest != events && r.manifest != states {
 		return problem("serializer %d and manifest %q are not those of Chief of State", r.serializer, r.manifest)
 	}
-	e := new(chiefpb.StoredEvent) // The fields of EventWrapper have the same numbers.
+
+	e := new(chiefpb.StoredEvent) // StoredEvent uses the same field numbers as Chief of State's EventWrapper
 	if err := proto.Unmarshal(r.payload, e); err != nil {
 		return problem("decode %s: %w", r.manifest, err)
 	}
 	if r.manifest == states {
+		// A snapshot keeps its state under the field number that StoredEvent uses for the event.
 		e.Event, e.ResultingState = nil, e.GetEvent()
 	}
+
 	if e.GetResultingState() == nil {
 		return problem("the state is missing")
 	}
 	if n := int64(e.GetMeta().GetRevisionNumber()); n != r.revision {
 		return problem("the metadata has revision %d", n)
 	}
+
 	e.Format = 1
 	return e, nil
 }
 
-// Rows are read in pages of at most 1000 rows. A page ends early when its rows have 16 MiB together.
+// These queries read one page of at most 1000 rows. A page ends early once its payloads add up to 16 MiB.
 const (
 	pageOfEvents = `
 SELECT ordering, persistence_id, sequence_number, event_ser_id, event_ser_manifest, event_payload FROM (
@@ -122,8 +134,9 @@ SELECT ordering, persistence_id, sequence_number, event_ser_id, event_ser_manife
 	ORDER BY %[2]s LIMIT 1000
 ) page WHERE coalesce(before, 0) < 16 << 20 ORDER BY %[2]s`
 
-	// The last event of an entity can be deleted if there is a snapshot after it. Its row is still there then. The
-	// recursive part finds the next id with an index, because a DISTINCT would read all rows.
+	// pageOfEntities selects the latest event or snapshot of each entity. An event marked as deleted still counts if
+	// the latest snapshot has the same revision. The recursive part steps from ID to ID through an index, because
+	// DISTINCT would scan all rows.
 	pageOfEntities = `
 WITH RECURSIVE ids (id) AS (
 	SELECT least((SELECT min(persistence_id) FROM event_journal WHERE persistence_id > $2),
@@ -151,26 +164,28 @@ var (
 	pageOfEntity  = fmt.Sprintf(pageOfEvents, "persistence_id = $2 AND sequence_number > $3", "sequence_number")
 )
 
-// events returns the events after a place in the journal, in the order in which they were stored.
+// events returns the events whose position in the journal is greater than after, in the order in which they were
+// stored.
 func (j *journal) events(ctx context.Context, after int64) iter.Seq2[row, error] {
 	return j.rows(ctx, pageOfJournal, row{ordering: after}, func(last row) []any { return []any{j.skip, last.ordering} })
 }
 
-// history returns the events of an entity after a revision.
+// history returns one entity's events whose revision is greater than after, oldest first.
 func (j *journal) history(ctx context.Context, id string, after int64) iter.Seq2[row, error] {
 	return j.rows(ctx, pageOfEntity, row{revision: after}, func(last row) []any { return []any{j.skip, id, last.revision} })
 }
 
-// entities returns the last event of each entity, or a snapshot if the event is no longer there.
+// entities returns the latest event of each entity, or its latest snapshot if that event has been removed.
 func (j *journal) entities(ctx context.Context) iter.Seq2[row, error] {
 	return j.rows(ctx, pageOfEntities, row{}, func(last row) []any { return []any{j.skip, last.id} })
 }
 
-// rows reads page after page. args returns the arguments for the page after a row.
+// rows iterates over the results of a paginated query. args builds the query arguments for the next page from the last
+// row read.
 func (j *journal) rows(ctx context.Context, query string, last row, args func(row) []any) iter.Seq2[row, error] {
 	return func(yield func(row, error) bool) {
 		for {
-			found, _ := j.tx.Query(ctx, query, args(last)...) // CollectRows returns the error
+			found, _ := j.tx.Query(ctx, query, args(last)...) // CollectRows reports any query error
 			page, err := pgx.CollectRows(found, func(r pgx.CollectableRow) (v row, err error) {
 				return v, r.Scan(&v.ordering, &v.id, &v.revision, &v.serializer, &v.manifest, &v.payload)
 			})
@@ -181,6 +196,7 @@ func (j *journal) rows(ctx context.Context, query string, last row, args func(ro
 			if len(page) == 0 {
 				return
 			}
+
 			for _, r := range page {
 				if !yield(r, nil) {
 					return
@@ -191,32 +207,35 @@ func (j *journal) rows(ctx context.Context, query string, last row, args func(ro
 	}
 }
 
-// count returns the number of events after a place in the journal.
+// count returns the number of events whose position in the journal is greater than after.
 func (j *journal) count(ctx context.Context, after int64) (n int64, err error) {
 	err = j.tx.QueryRow(ctx, `SELECT count(*) FROM event_journal WHERE NOT deleted AND persistence_id <> ALL ($1) AND ordering > $2`, j.skip, after).Scan(&n)
 	return n, err
 }
 
-// largeEntities calls found for each entity that has an event or a snapshot of more than limit bytes, with the largest size.
+// largeEntities finds the entities that have an event or a snapshot larger than limit bytes. It calls found once for
+// each entity, with the size of its largest payload.
 func (j *journal) largeEntities(ctx context.Context, limit int, found func(id string, size int64) error) error {
 	var id string
 	var size int64
+	// ForEachRow reports any error from Query.
 	rows, _ := j.tx.Query(ctx, `SELECT persistence_id, max(size) FROM (
 			SELECT persistence_id, octet_length(event_payload) FROM event_journal WHERE NOT deleted
 			UNION ALL
 			SELECT persistence_id, octet_length(snapshot_payload) FROM state_snapshot
-		) sizes (persistence_id, size) WHERE size > $2 AND persistence_id <> ALL ($1) GROUP BY 1 ORDER BY 1`, j.skip, limit) // ForEachRow returns the error
+		) sizes (persistence_id, size) WHERE size > $2 AND persistence_id <> ALL ($1) GROUP BY 1 ORDER BY 1`, j.skip, limit)
 	_, err := pgx.ForEachRow(rows, []any{&id, &size}, func() error { return found(id, size) })
 	return err
 }
 
-// lastImported returns the place of the last event for which imported returns true. It expects that this is so for
-// all events before it, and asks for few of them.
+// lastImported returns the journal position up to which an earlier import has stored the events. It uses binary search,
+// so it assumes that all events before an imported event were imported too.
 func (j *journal) lastImported(ctx context.Context, imported func(context.Context, row) (bool, error)) (place int64, err error) {
 	var end int64
 	if err := j.tx.QueryRow(ctx, `SELECT coalesce(max(ordering), 0) FROM event_journal`).Scan(&end); err != nil {
 		return 0, err
 	}
+
 	for place < end {
 		middle, r := place+(end-place+1)/2, row{}
 		err := j.tx.QueryRow(ctx, `SELECT ordering, persistence_id, sequence_number FROM event_journal
@@ -229,6 +248,7 @@ func (j *journal) lastImported(ctx context.Context, imported func(context.Contex
 		if err != nil {
 			return 0, err
 		}
+
 		found, err := imported(ctx, r)
 		if err != nil {
 			return 0, err

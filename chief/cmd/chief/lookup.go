@@ -10,20 +10,22 @@ import (
 	"google.golang.org/grpc/resolver"
 )
 
-// The name of a handler is looked up again after quickLookup if a connection or the last lookup has failed. Otherwise it is
-// looked up after usualLookup, to find more replicas. The resolver of gRPC waits 30 to 120 s, and only after a failure.
+// These intervals control how often a handler's host name is resolved. quickLookup applies after a failed connection or
+// lookup. Otherwise usualLookup applies, to discover new replicas. gRPC's own resolver is unsuitable: it resolves again
+// only after a failure, and waits 30 to 120 s.
 const (
 	quickLookup = time.Second
 	usualLookup = 10 * time.Second
 )
 
-// lookupHost returns the IP addresses of a host. It is a resolver.Builder.
+// lookupHost is a function that resolves a host name to IP addresses. It implements gRPC's resolver.Builder.
 type lookupHost func(ctx context.Context, host string) ([]string, error)
 
-// lookUpWith does not use the method LookupHost, which ignores a cancellation while it waits for a name server. hostResolver.Close
-// would wait for it.
+// lookUpWith returns a cancelable lookup function that uses the given resolver.
 func lookUpWith(names *net.Resolver) lookupHost {
 	return func(ctx context.Context, host string) (addresses []string, _ error) {
+		// Avoid Resolver.LookupHost, which ignores cancellation while it waits for a name server. Closing the gRPC
+		// connection would block until the lookup returns.
 		found, err := names.LookupIPAddr(ctx, host)
 		for _, address := range found {
 			addresses = append(addresses, address.String())
@@ -41,16 +43,18 @@ func (lookup lookupHost) Build(target resolver.Target, conn resolver.ClientConn,
 	if err != nil {
 		return nil, err
 	}
+
 	ctx, cancel := context.WithCancel(context.Background())
 	r := &hostResolver{failed: make(chan struct{}, 1), cancel: cancel}
 	r.running.Go(func() {
 		for ctx.Err() == nil {
 			if state, err := lookup.state(ctx, host, port); err != nil {
-				conn.ReportError(err) // gRPC keeps the addresses that it has
+				conn.ReportError(err) // gRPC keeps using the previous addresses
 				r.ResolveNow(resolver.ResolveNowOptions{})
 			} else {
-				_ = conn.UpdateState(state) // fails only without addresses
+				_ = conn.UpdateState(state) // fails only if the address list is empty
 			}
+
 			pause(ctx, quickLookup, nil)
 			pause(ctx, usualLookup-quickLookup, r.failed)
 		}
@@ -66,7 +70,7 @@ func (lookup lookupHost) state(ctx context.Context, host, port string) (state re
 	return state, err
 }
 
-// pause waits for d, or until ctx ends or wake has a value.
+// pause sleeps for d. It returns early if ctx is done or it receives from wake.
 func pause(ctx context.Context, d time.Duration, wake <-chan struct{}) {
 	select {
 	case <-ctx.Done():
@@ -75,14 +79,14 @@ func pause(ctx context.Context, d time.Duration, wake <-chan struct{}) {
 	}
 }
 
-// hostResolver keeps the addresses of one connection up to date.
+// hostResolver controls the goroutine that keeps the IP addresses of one gRPC connection up to date.
 type hostResolver struct {
-	failed  chan struct{} // ResolveNow sends. One value stands for all failures since the last lookup
+	failed  chan struct{} // ResolveNow sends here to request an early lookup; one slot, so requests coalesce
 	cancel  context.CancelFunc
 	running sync.WaitGroup
 }
 
-// ResolveNow is called by gRPC when a connection has failed.
+// ResolveNow requests an early lookup without blocking. gRPC calls it when a connection has failed.
 func (r *hostResolver) ResolveNow(resolver.ResolveNowOptions) {
 	select {
 	case r.failed <- struct{}{}:

@@ -25,7 +25,7 @@ import (
 	"github.com/goeventstore/eventstore/internal/cli/program"
 )
 
-// readSideCommands has the commands for the read sides of a program that runs chief serve.
+// readSideCommands declares the subcommands of chief readside, which manage the read sides of a running chief serve.
 type readSideCommands struct {
 	managerFlags
 	JSON bool `name:"json" help:"Print JSON instead of tables."`
@@ -42,25 +42,26 @@ type readSideCommands struct {
 	Forget  forgetReadSide `cmd:"" help:"Delete the progress of a read side that is no longer configured, so that compaction (CHIEF_KEEP_EVENTS) stops waiting for it."`
 }
 
-// readSideFlag and shardFlag take one value. Using the last of several would leave the others as they are, without a word.
+// readSideFlag and shardFlag accept a single value, but are slices so that a repeated flag can be rejected. Otherwise,
+// the command would silently apply to the last value only.
 type (
 	readSideFlag []string
 	shardFlag    []uint64
 )
 
-// Validate is called by kong.
+// Validate rejects a repeated --id flag. kong calls it while parsing the command line.
 func (f readSideFlag) Validate() error {
 	return program.RefuseRepetition(f, "run the command once for each read side")
 }
 
 func (f readSideFlag) value() string { return cmp.Or(f...) }
 
-// Validate is called by kong.
+// Validate rejects a repeated --shard flag. kong calls it while parsing the command line.
 func (f shardFlag) Validate() error {
 	return program.RefuseRepetition(f, "run the command once for each shard")
 }
 
-// chosenShards are the shards that a command is for.
+// chosenShards holds the flags that select a read side and, optionally, one of its shards.
 type chosenShards struct {
 	ID    readSideFlag `name:"id" sep:"none" required:"" placeholder:"ID" help:"ID of the read side."`
 	Shard shardFlag    `sep:"none" placeholder:"NUMBER" help:"Apply to this shard only (default: all shards)."`
@@ -70,12 +71,13 @@ type listReadSides struct {
 	ID readSideFlag `name:"id" sep:"none" placeholder:"ID" help:"Show only this read side."`
 }
 
-// Run prints the shards of all read sides, or of one.
+// Run prints the status of each shard, for all read sides or only the one given with --id.
 func (l *listReadSides) Run(ctx context.Context, p process, c *readSideCommands) error {
 	var response chiefpb.ListShardsResponse
 	if err := c.call(ctx, chiefpb.ReadSideService_ListShards_FullMethodName, &chiefpb.ListShardsRequest{ReadSideId: l.ID.value()}, &response); err != nil {
 		return err
 	}
+
 	slices.SortFunc(response.Shards, func(a, b *chiefpb.Shard) int {
 		return cmp.Or(strings.Compare(a.GetReadSideId(), b.GetReadSideId()), cmp.Compare(a.GetNumber(), b.GetNumber()))
 	})
@@ -93,12 +95,13 @@ func (l *listReadSides) Run(ctx context.Context, p process, c *readSideCommands)
 			lag, strconv.FormatUint(s.GetOffset(), 10), s.GetProcess(), problem,
 		})
 	}
+
 	return c.print(p.out, &response, rows)
 }
 
 type readSideOffset struct{ chosenShards }
 
-// Run prints the offsets of the shards.
+// Run prints the offset of each selected shard.
 func (o *readSideOffset) Run(ctx context.Context, p process, c *readSideCommands) error {
 	var response chiefpb.GetLatestOffsetResponse
 	if len(o.Shard) == 0 {
@@ -114,6 +117,7 @@ func (o *readSideOffset) Run(ctx context.Context, p process, c *readSideCommands
 		}
 		response.Offsets = append(response.Offsets, one.GetOffsets())
 	}
+
 	slices.SortFunc(response.Offsets, func(a, b *chiefpb.ReadSideOffset) int {
 		return cmp.Compare(a.GetClusterShardNumber(), b.GetClusterShardNumber())
 	})
@@ -124,19 +128,20 @@ func (o *readSideOffset) Run(ctx context.Context, p process, c *readSideCommands
 	return c.print(p.out, &response, rows)
 }
 
-// changeReadSide is one of the commands in changes.
+// changeReadSide implements the pause, resume, restart and skip subcommands, which differ only in the method they call.
 type changeReadSide struct{ chosenShards }
 
-// changes are the methods of the commands. The methods for one shard have the same names with ByShard at the end.
+// changes maps each subcommand to its gRPC method. The variant for a single shard has the suffix ByShard.
 var changes = map[string]string{"pause": "PauseReadSide", "resume": "ResumeReadSide", "restart": "RestartReadSide", "skip": "SkipOffset"}
 
-// Run changes what the shards do.
+// Run sends the pause, resume, restart or skip request for the selected shards.
 func (r *changeReadSide) Run(ctx context.Context, p process, c *readSideCommands, line *kong.Context) error {
 	command := line.Selected().Name
 	method, request := manager+changes[command], proto.Message(&chiefpb.ReadSideRequest{ReadSideId: r.ID.value()})
 	if len(r.Shard) > 0 {
 		method, request = method+"ByShard", &chiefpb.ReadSideByShardRequest{ReadSideId: r.ID.value(), ClusterShardNumber: r.Shard[0]}
 	}
+
 	var response chiefpb.ReadSideResponse
 	if err := c.call(ctx, method, request, &response); err != nil {
 		return err
@@ -151,7 +156,7 @@ type moveToEnd struct {
 	ID readSideFlag `name:"id" sep:"none" required:"" placeholder:"ID" help:"ID of the read side."`
 }
 
-// Run lets a read side continue at the end.
+// Run moves a read side to the end of the log, so that it receives only new events.
 func (m *moveToEnd) Run(ctx context.Context, p process, c *readSideCommands) error {
 	var response chiefpb.MoveToEndResponse
 	if err := c.call(ctx, chiefpb.ReadSideService_MoveToEnd_FullMethodName, &chiefpb.MoveToEndRequest{ReadSideId: m.ID.value()}, &response); err != nil {
@@ -164,7 +169,7 @@ type forgetReadSide struct {
 	ID readSideFlag `name:"id" sep:"none" required:"" placeholder:"ID" help:"ID of the read side."`
 }
 
-// Run removes a read side from the store.
+// Run deletes a read side's stored progress, so that compaction stops waiting for it.
 func (f *forgetReadSide) Run(ctx context.Context, p process, c *readSideCommands) error {
 	var response chiefpb.ForgetReadSideResponse
 	if err := c.call(ctx, chiefpb.CompactionService_ForgetReadSide_FullMethodName, &chiefpb.ForgetReadSideRequest{ReadSideId: f.ID.value()}, &response); err != nil {
@@ -173,7 +178,7 @@ func (f *forgetReadSide) Run(ctx context.Context, p process, c *readSideCommands
 	return c.print(p.out, &response, nil)
 }
 
-// maxSkipped is the most events that ListSkipped returns, whatever the limit of the request.
+// maxSkipped is the server's cap on the number of skipped events in one response, whatever limit is requested.
 const maxSkipped = 1000
 
 type skippedEvents struct {
@@ -187,10 +192,12 @@ func (s *skippedEvents) Run(ctx context.Context, p process, c *readSideCommands)
 	if err := c.call(ctx, chiefpb.ReadSideService_ListSkipped_FullMethodName, &chiefpb.ListSkippedRequest{ReadSideId: s.ID.value(), Limit: s.Limit}, &response); err != nil {
 		return err
 	}
+
 	rows := [][]string{{"ENTITY", "REVISION", "ATTEMPTS", "ERROR"}}
 	for _, e := range response.GetEvents() {
 		rows = append(rows, []string{e.GetEntityId(), strconv.Itoa(int(e.GetRevisionNumber())), strconv.Itoa(int(e.GetAttempts())), e.GetError()})
 	}
+
 	switch n := len(response.GetEvents()); {
 	case n == maxSkipped:
 		_, _ = fmt.Fprintf(p.err, "chief: there may be more than these %d events, which is the most that one request returns\n", n)
@@ -204,13 +211,14 @@ type replaySkipped struct {
 	ID readSideFlag `name:"id" sep:"none" required:"" placeholder:"ID" help:"ID of the read side."`
 }
 
-// Run sends the skipped events again, and prints how many are handled now.
+// Run redelivers the skipped events, and prints how many were handled and how many failed again.
 func (r *replaySkipped) Run(ctx context.Context, p process, c *readSideCommands) error {
 	var response chiefpb.ReplaySkippedResponse
 	err := c.call(ctx, chiefpb.ReadSideService_ReplaySkipped_FullMethodName, &chiefpb.ReplaySkippedRequest{ReadSideId: r.ID.value()}, &response)
 	if err != nil {
 		return err
 	}
+
 	if response.GetFailed() > 0 {
 		err = fmt.Errorf("%d of %d events failed again and were kept: see chief readside skipped",
 			response.GetFailed(), response.GetHandled()+response.GetFailed())
@@ -220,25 +228,28 @@ func (r *replaySkipped) Run(ctx context.Context, p process, c *readSideCommands)
 	}), err)
 }
 
-// manager is the service that Chief of State has too. Its methods are called by name, because its generated code is only
-// for tests.
+// manager is the method prefix of Chief of State's gRPC service for managing read sides. We call its methods by name,
+// because its generated client is meant only for tests.
 const manager = "/chief_of_state.v1.ReadSideManagerService/"
 
-// callTimeout is for all calls but the one that sends events again, which can take any time.
+// callTimeout is the time limit for a request from chief readside. Replaying skipped events is exempt, because it can
+// take arbitrarily long.
 const callTimeout = time.Minute
 
-// call calls a method of the program at c.Address.
+// call invokes a gRPC method on the running chief serve.
 func (c *readSideCommands) call(ctx context.Context, method string, request, response proto.Message) error {
 	limited, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 	if method == chiefpb.ReadSideService_ReplaySkipped_FullMethodName {
 		limited = ctx
 	}
+
 	const missing = "Start chief serve with COS_READ_SIDE_ENABLED=true, and if it has CHIEF_MANAGER_ADDRESS, pass that address with --address"
 	return c.use(ctx, missing, func(conn *grpc.ClientConn) error { return conn.Invoke(limited, method, request, response) })
 }
 
-// print prints a response as JSON or as a table. The first row is the header. nil is no table.
+// print writes response as JSON if --json is set, and otherwise writes rows as a table whose first row is the header.
+// With nil rows, no table is printed.
 func (c *readSideCommands) print(w io.Writer, response proto.Message, rows [][]string) error {
 	if c.JSON {
 		text, err := protojson.MarshalOptions{EmitUnpopulated: true}.Marshal(response)
@@ -246,24 +257,25 @@ func (c *readSideCommands) print(w io.Writer, response proto.Message, rows [][]s
 			return err
 		}
 		var line bytes.Buffer
-		if err := json.Compact(&line, text); err != nil { // protojson adds spaces at random
+		if err := json.Compact(&line, text); err != nil { // remove the spaces that protojson adds at random
 			return err
 		}
 		_, err = fmt.Fprintln(w, printable(line.String()))
 		return err
 	}
+
 	table := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	for _, row := range rows {
 		for i, cell := range row {
 			row[i] = cmp.Or(printable(cell), "-")
 		}
-		_, _ = fmt.Fprintln(table, strings.Join(row, "\t")) // Flush has the error
+		_, _ = fmt.Fprintln(table, strings.Join(row, "\t")) // Flush reports any write error
 	}
 	return table.Flush()
 }
 
-// printable replaces the characters that a terminal could take for commands, or that change the direction of the text,
-// by their escapes in JSON.
+// printable makes text safe to show in a terminal by replacing unprintable characters with JSON escapes. Otherwise,
+// they could act as terminal commands or change the text direction.
 func printable(text string) string {
 	var b strings.Builder
 	for _, r := range text {
@@ -278,11 +290,11 @@ func printable(text string) string {
 	return b.String()
 }
 
-// age returns a duration in its largest unit.
+// age formats a duration briefly, in a single unit, such as "5m" or "3d".
 func age(d time.Duration) string {
 	switch {
 	case d < time.Minute:
-		return fmt.Sprintf("%ds", max(0, d/time.Second)) // clocks can differ
+		return fmt.Sprintf("%ds", max(0, d/time.Second)) // clock skew can make d negative
 	case d < time.Hour:
 		return fmt.Sprintf("%dm", d/time.Minute)
 	case d < 48*time.Hour:

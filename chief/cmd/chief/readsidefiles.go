@@ -18,10 +18,11 @@ import (
 	"go.yaml.in/yaml/v4/plugin/tabindent"
 )
 
-// maxFile is the size of the largest file with settings. It has room for thousands of read sides.
+// maxFile is the size limit for a read side configuration file. It is enough for thousands of read sides.
 const maxFile = 1 << 20
 
-// readFiles reads the read sides in a file, or in all files of a directory and of the directories in it.
+// readFiles loads the read sides from the configuration file at path. If path is a directory, it loads the files in it
+// recursively.
 func (s *readSidesSettings) readFiles(e *environment, path string) (found []foundReadSide) {
 	files := folderFiles{paths: []string{path}}
 	info, err := os.Stat(path)
@@ -33,10 +34,11 @@ func (s *readSidesSettings) readFiles(e *environment, path string) (found []foun
 		e.errs = append(e.errs, fmt.Errorf("COS_READ_SIDE_CONFIG: %w", err))
 		return nil
 	}
+
 	var skipped []string
 	for _, file := range files.paths {
 		data, err := readLimited(file)
-		// A directory can have other files too, such as a README.
+		// A directory may contain unrelated files, such as a README, or backup copies. Skip those with a warning.
 		if file != path && !isYAML(file) && (isCopy(file) || !errors.Is(err, fs.ErrPermission) && !namesReadSide(data)) {
 			skipped = append(skipped, file)
 			continue
@@ -45,6 +47,7 @@ func (s *readSidesSettings) readFiles(e *environment, path string) (found []foun
 			e.errs = append(e.errs, err)
 			continue
 		}
+
 		sides, errs := s.readDocuments(file, data)
 		found = append(found, sides...)
 		e.errs = append(e.errs, errs...)
@@ -52,6 +55,7 @@ func (s *readSidesSettings) readFiles(e *environment, path string) (found []foun
 			e.errs = append(e.errs, err)
 		}
 	}
+
 	if n := len(skipped); n > 0 {
 		s.notes = append(s.notes, func(ctx context.Context, log *slog.Logger) {
 			log.LogAttrs(ctx, slog.LevelWarn, "ignoring files that have no readSideId or are backup copies",
@@ -65,20 +69,21 @@ var isYAML = regexp.MustCompile(`(?i)\.ya?ml$`).MatchString
 
 var idKey = regexp.MustCompile(`(?i)read[_-]?side[_-]?id["']?\s*:`)
 
-// namesReadSide reports whether a file has the key readSideId, in UTF-8 or UTF-16.
+// namesReadSide reports whether data looks like a read side configuration, because it contains the key readSideId. Zero
+// bytes are ignored, so that UTF-16 files match too.
 func namesReadSide(data []byte) bool { return idKey.Match(bytes.ReplaceAll(data, []byte{0}, nil)) }
 
-// isCopy reports whether a name is one that editors and people give to an old version of a YAML file.
+// isCopy reports whether a file name looks like a backup copy, such as sides.yaml~ or sides.yaml.bak.
 var isCopy = regexp.MustCompile(`(?i)(~|\.ya?ml\.(bak|old|orig))$`).MatchString
 
-// folderFiles collects the files of a directory.
+// folderFiles collects the paths of the files in a directory tree.
 type folderFiles struct {
 	paths []string
-	seen  map[string]bool // directories and files, by their paths without links
+	seen  map[string]bool // the files and directories already visited, keyed by path with symlinks resolved
 }
 
-// add adds a file, or the files in a directory and below it. It follows links, because all files are links in a directory
-// that Kubernetes makes from a ConfigMap. It takes each file once, whatever the number of links to it.
+// add collects the file at path, or all files below it if it is a directory. It follows symlinks, because Kubernetes
+// mounts the files of a ConfigMap as symlinks. A file with several symlinks to it is collected only once.
 func (f *folderFiles) add(path string) error {
 	info, err := os.Stat(path)
 	if err != nil {
@@ -88,12 +93,13 @@ func (f *folderFiles) add(path string) error {
 	if err != nil || f.seen[target] {
 		return err
 	}
+
 	switch {
 	case info.IsDir():
 		f.seen[target] = true
 		entries, err := os.ReadDir(path)
 		for _, entry := range entries {
-			// Kubernetes has directories of its own with such names, and editors have temporary files.
+			// Skip hidden entries, such as Kubernetes' internal directories and editors' temporary files.
 			if !strings.HasPrefix(entry.Name(), ".") {
 				err = errors.Join(err, f.add(filepath.Join(path, entry.Name())))
 			}
@@ -106,13 +112,15 @@ func (f *folderFiles) add(path string) error {
 	return nil
 }
 
-// readDocuments returns the read sides of a file. Each document of the file has one, or is empty.
+// readDocuments parses a YAML file that has one read side per document. Empty documents are skipped.
 func (s *readSidesSettings) readDocuments(path string, data []byte) (found []foundReadSide, errs []error) {
-	// Its nodes share what an alias stands for, so aliases need no memory.
+	// Load the file as YAML nodes. An alias node points to its target without copying it, so aliases cannot exhaust
+	// memory.
 	documents, err := yaml.NewLoader(bytes.NewReader(data), yaml.WithPlugin(tabindent.New()))
 	if err != nil {
 		return nil, []error{err}
 	}
+
 	for {
 		var document yaml.Node
 		if err := documents.Load(&document); errors.Is(err, io.EOF) {
@@ -120,7 +128,8 @@ func (s *readSidesSettings) readDocuments(path string, data []byte) (found []fou
 		} else if err != nil {
 			return found, append(errs, fmt.Errorf("%s%w", path, readable(err)))
 		}
-		for _, content := range document.Content { // one
+
+		for _, content := range document.Content { // a document has a single root node
 			if content.Tag != "!!null" {
 				f, invalid := s.readDocument(path, content)
 				if errs = append(errs, invalid...); len(invalid) == 0 {
@@ -131,13 +140,14 @@ func (s *readSidesSettings) readDocuments(path string, data []byte) (found []fou
 	}
 }
 
-// readLimited reads a file of at most maxFile bytes.
+// readLimited reads a whole file, and returns an error if it is larger than maxFile bytes.
 func readLimited(path string) ([]byte, error) {
 	file, err := os.Open(path) // #nosec G304 -- the variable names the file
 	if err != nil {
 		return nil, err
 	}
 	defer func() { _ = file.Close() }()
+
 	data, err := io.ReadAll(io.LimitReader(file, maxFile+1))
 	if err == nil && len(data) > maxFile {
 		err = fmt.Errorf("%s: a read side configuration file cannot be larger than %d MiB", path, maxFile>>20)
@@ -145,7 +155,8 @@ func readLimited(path string) ([]byte, error) {
 	return data, err
 }
 
-// readable returns an error of the YAML library as the rest of a sentence that begins with the name of the file.
+// readable rewords a YAML parser error for the user. The result is meant to follow the file name directly, so it starts
+// with a colon or a comma.
 func readable(err error) error {
 	var invalid *yaml.LoadError
 	switch {
@@ -157,12 +168,13 @@ func readable(err error) error {
 	return fmt.Errorf(", line %d is not valid YAML: %s", invalid.Mark.Line, invalid.Message)
 }
 
-// readDocument reads one read side. Its keys can have any case, and "_" or "-" between their words.
+// readDocument parses the settings of one read side from a YAML document. Keys are matched ignoring case, "_" and "-".
 func (s *readSidesSettings) readDocument(path string, document *yaml.Node) (f foundReadSide, errs []error) {
 	place := fmt.Sprintf("%s, line %d", path, document.Line)
 	if document.Kind != yaml.MappingNode {
 		return f, []error{fmt.Errorf("%s: a read side must have lines such as %q, and a line %q before the next read side", place, "host: localhost", "---")}
 	}
+
 	var unknown, pairs []string
 	seen := make(map[string]bool)
 	for i := 0; i+1 < len(document.Content); i += 2 {
@@ -171,6 +183,7 @@ func (s *readSidesSettings) readDocument(path string, document *yaml.Node) (f fo
 		if value.Kind == yaml.AliasNode {
 			value = value.Alias
 		}
+
 		switch {
 		case key == "":
 			unknown = append(unknown, name)
@@ -183,7 +196,8 @@ func (s *readSidesSettings) readDocument(path string, document *yaml.Node) (f fo
 		}
 		seen[key] = true
 	}
-	e := newEnvironment(pairs) // so that values are read like those of variables
+
+	e := newEnvironment(pairs) // parse the values by the same rules as environment variables
 	id := e.get("readSideId", "")
 	if !readSideID.MatchString(id) {
 		e.invalid("readSideId", allowedIDs)
@@ -191,29 +205,33 @@ func (s *readSidesSettings) readDocument(path string, document *yaml.Node) (f fo
 	f = e.readSide(id, func(setting string) string { return readSideKeys[setting] })
 	f.place = place
 	errs = append(errs, e.errs...)
+
 	if len(unknown) > 0 {
 		s.notes = append(s.notes, func(ctx context.Context, log *slog.Logger) {
 			log.LogAttrs(ctx, slog.LevelWarn, "ignoring unknown read side settings",
 				slog.String("file", path), slog.String("read_side", id), slog.Any("settings", unknown))
 		})
-		if len(errs) > 0 { // then there is no log
+		// An error stops startup before the warning can be logged, so report the unknown keys as an error too.
+		if len(errs) > 0 {
 			errs = append(errs, fmt.Errorf("unknown settings %q", unknown))
 		}
 	}
+
 	for i, err := range errs {
 		errs[i] = fmt.Errorf("%s: read side %q: %w", place, id, err)
 	}
 	return f, errs
 }
 
-// readSideKey returns the name of a setting as in readSideKeys, or "" if there is none.
+// readSideKey returns the canonical spelling of a YAML key, such as useTls for use_tls, or "" if the key is unknown.
 func readSideKey(name string) string {
 	name = strings.Map(func(r rune) rune {
-		if !unicode.IsLetter(r) { // also a byte-order mark
+		if !unicode.IsLetter(r) { // drops "_" and "-", and also a byte-order mark
 			return -1
 		}
 		return r
 	}, name)
+
 	if strings.EqualFold(name, "readSideId") {
 		return "readSideId"
 	}

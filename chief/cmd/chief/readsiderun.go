@@ -14,24 +14,28 @@ import (
 	"github.com/goeventstore/eventstore/chief/readside"
 )
 
-// readSides are the running read sides. Without any, the value is nil, unless compaction needs the command forget.
+// readSides runs the configured read sides and owns the connections to their handlers.
 type readSides struct {
 	*readside.ReadSides
 	closers []func() error
-	isEmpty bool // no read side is configured
+	isEmpty bool // true if no read side is configured
 }
 
-// readSidePolicies are the values of failurePolicy.
+// readSidePolicies maps each value of the failurePolicy setting to its policy.
 var readSidePolicies = map[string]readside.Policy{
 	"": readside.Retry, "STOP": readside.Stop, "SKIP": readside.Skip, "REPLAY_STOP": readside.ReplayStop, "REPLAY_SKIP": readside.ReplaySkip,
 }
 
-// newReadSides returns the read sides. ownsServer says that the program runs the server, which no other process can reach.
+// newReadSides sets up the read sides without starting them. It returns nil if none is configured, unless compaction is
+// enabled, because compaction needs the "readside forget" command.
+//
+// ownsServer is true if the event store is embedded, so that no other process can reach it.
 func newReadSides(client *eventstore.Client, ownsServer bool, cfg *settings, reports *telemetry) (*readSides, error) {
 	isEmpty := len(cfg.readSides.sides) == 0
 	if isEmpty && cfg.keepEvents == 0 {
-		return nil, nil //nolint:nilnil // see the type
+		return nil, nil //nolint:nilnil // nil means that there is nothing to run or manage
 	}
+
 	r := &readSides{isEmpty: isEmpty}
 	sides := make([]readside.Side, len(cfg.readSides.sides))
 	for i, s := range cfg.readSides.sides {
@@ -46,6 +50,7 @@ func newReadSides(client *eventstore.Client, ownsServer bool, cfg *settings, rep
 			ID: s.id, Handler: handler, Timeout: s.timeout, OnFailure: readSidePolicies[s.policy], StartPaused: !s.autoStart,
 		}
 	}
+
 	var err error
 	r.ReadSides, err = readside.New(client, readside.Config{Service: cfg.service, Sides: sides, Shards: cfg.readSides.shards, Exclusive: ownsServer})
 	if err != nil {
@@ -54,7 +59,7 @@ func newReadSides(client *eventstore.Client, ownsServer bool, cfg *settings, rep
 	return r, nil
 }
 
-// connect returns a function that calls the read handler. It does not wait for a connection.
+// connect returns a function that calls the read handler over gRPC or HTTP. It does not wait for a connection.
 func (r *readSides) connect(s readSideSettings, pings keepaliveSettings, reports *telemetry) (readside.Handler, error) {
 	if s.protocol != "http" {
 		handler := handlerSettings{host: s.host, port: s.port, tls: s.tls, connections: 1, timeout: s.timeout, keepalive: pings}
@@ -65,6 +70,7 @@ func (r *readSides) connect(s readSideSettings, pings keepaliveSettings, reports
 		r.closers = append(r.closers, p.Close)
 		return readside.RemoteHandler(p), nil
 	}
+
 	base := url.URL{Scheme: "http", Host: net.JoinHostPort(s.host, strconv.Itoa(s.port))}
 	if s.tls {
 		base.Scheme = "https"
@@ -74,11 +80,12 @@ func (r *readSides) connect(s readSideSettings, pings keepaliveSettings, reports
 	return chief.HTTPReader(base.String(), &http.Client{Transport: reports.traceCalls(transport)})
 }
 
-// start runs the read sides until stop is called. If they end before, failed gets the reason.
+// start runs the read sides in the background until stop is called. If they fail earlier, the error is sent to failed.
 func (r *readSides) start(ctx context.Context, failed chan<- error) (stop func() error) {
 	if r == nil || r.isEmpty {
 		return func() error { return nil }
 	}
+
 	ctx, cancel := context.WithCancel(ctx)
 	done := make(chan struct{})
 	go func() {
@@ -87,6 +94,7 @@ func (r *readSides) start(ctx context.Context, failed chan<- error) (stop func()
 			failed <- err
 		}
 	}()
+
 	return func() error {
 		cancel()
 		<-done

@@ -13,33 +13,34 @@ import (
 	"github.com/goeventstore/eventstore/chief"
 )
 
-// readSidesSettings are what the variables say about read sides. The zero value has none.
+// readSidesSettings is the configuration of all read sides. The zero value means that there are none.
 type readSidesSettings struct {
-	sides      []readSideSettings // only those that are enabled, in the order of their ids
+	sides      []readSideSettings // the enabled read sides, sorted by ID
 	shards     int
 	useBreaker bool
-	breaker    chief.BreakerConfig // each read side has a circuit breaker of its own
-	notes      []note              // call them when there is a log
+	breaker    chief.BreakerConfig // configures a separate circuit breaker for each read side
+	notes      []note              // messages to log once the logger exists
 }
 
-// readSideSettings say how to call a read handler.
+// readSideSettings is the configuration of one read side and of the connection to its handler.
 type readSideSettings struct {
-	id, protocol, host string // protocol: grpc or http
+	id, protocol, host string // protocol is "grpc" or "http"
 	port               int
 	tls, autoStart     bool
-	timeout            time.Duration // of a call
-	policy             string        // "", "STOP", "SKIP", "REPLAY_STOP" or "REPLAY_SKIP"
+	timeout            time.Duration // the time limit for each call to the read handler
+	policy             string        // the failure policy: "STOP", "SKIP", "REPLAY_STOP", "REPLAY_SKIP", or "" to retry
 }
 
-// note writes a message about the settings to the log. The log has settings too, so it starts when all of them are
-// read.
+// note is a log message about the configuration, saved for later. The logger is itself configurable, so it does not
+// exist until all settings have been read.
 type note func(ctx context.Context, log *slog.Logger)
 
-// readReadSides reads the settings of all read sides, from files or from variables. e collects the errors.
+// readReadSides reads the configuration of all read sides, from files or from variables. Errors are recorded in e.
 func readReadSides(e *environment) (s readSidesSettings) {
 	if !e.yes("COS_READ_SIDE_ENABLED", false) {
 		return s
 	}
+
 	s.shards = e.number("COS_NUM_SHARDS", 16, 1, 10000)
 	if s.useBreaker = e.yes("COS_READ_SIDE_BREAKER_ENABLED", false); s.useBreaker {
 		s.breaker = chief.BreakerConfig{
@@ -48,6 +49,7 @@ func readReadSides(e *environment) (s readSidesSettings) {
 			Reset:       e.duration("COS_READ_SIDE_BREAKER_RESET_TIMEOUT", time.Minute, time.Millisecond, time.Second, time.Hour),
 		}
 	}
+
 	var found []foundReadSide
 	if path := e.get("COS_READ_SIDE_CONFIG", ""); path != "" {
 		found = s.readFiles(e, path)
@@ -59,6 +61,7 @@ func readReadSides(e *environment) (s readSidesSettings) {
 			log.LogAttrs(ctx, slog.LevelWarn, "read sides are enabled, but none is configured: set COS_READ_SIDE_CONFIG to a YAML file or a directory of them")
 		})
 	}
+
 	places := make(map[string]string)
 	for _, f := range found {
 		switch first, again := places[f.id]; {
@@ -73,24 +76,26 @@ func readReadSides(e *environment) (s readSidesSettings) {
 			s.sides = append(s.sides, f.readSideSettings)
 		}
 	}
+
 	slices.SortFunc(s.sides, func(a, b readSideSettings) int { return strings.Compare(a.id, b.id) })
 	return s
 }
 
-// foundReadSide is a read side that may be disabled.
+// foundReadSide is a read side as parsed from the configuration, before the disabled ones are filtered out.
 type foundReadSide struct {
 	readSideSettings
 	enabled bool
-	place   string // in a file, for errors. Two read sides from variables cannot have the same id
+	place   string // file and line, for reporting duplicate IDs; empty for variables, which cannot repeat an ID
 }
 
-// readSideKeys are the names of the settings in variables, with those in files.
+// readSideKeys maps the name of each read side setting in environment variables to its key in YAML files.
 var readSideKeys = map[string]string{
 	"PROTOCOL": "protocol", "HOST": "host", "PORT": "port", "USE_TLS": "useTls", "TIMEOUT": "timeout", "AUTO_START": "autoStart",
 	"ENABLED": "enabled", "FAILURE_POLICY": "failurePolicy",
 }
 
-// readSide reads one read side. name returns the name in e of a setting, which it gets as in readSideKeys.
+// readSide reads the settings of one read side. The name function translates a setting, such as "USE_TLS", to the
+// variable or YAML key that holds its value.
 func (e *environment) readSide(id string, name func(setting string) string) (f foundReadSide) {
 	f.readSideSettings = readSideSettings{
 		id:        id,
@@ -108,12 +113,12 @@ func (e *environment) readSide(id string, name func(setting string) string) (f f
 	return f
 }
 
-// readSideID matches the ids that Chief of State allows.
+// readSideID matches the read side IDs that Chief of State allows.
 var readSideID = regexp.MustCompile(`^[A-Za-z0-9]([A-Za-z0-9_-]*[A-Za-z0-9])?$`)
 
 const allowedIDs = `letters and digits, with "-" and "_" between them`
 
-// readVariables reads variables such as COS_READ_SIDE_CONFIG__HOST__bank.
+// readVariables reads the read sides that are defined by variables such as COS_READ_SIDE_CONFIG__HOST__bank.
 func readVariables(e *environment) (found []foundReadSide) {
 	const start = "COS_READ_SIDE_CONFIG__"
 	ids := make(map[string]bool)
@@ -122,6 +127,7 @@ func readVariables(e *environment) (found []foundReadSide) {
 		if !ok {
 			continue
 		}
+
 		setting, id, _ := strings.Cut(rest, "__")
 		switch {
 		case readSideKeys[setting] == "":
@@ -133,6 +139,7 @@ func readVariables(e *environment) (found []foundReadSide) {
 			ids[id] = true
 		}
 	}
+
 	for _, id := range slices.Sorted(maps.Keys(ids)) {
 		found = append(found, e.readSide(id, func(setting string) string { return start + setting + "__" + id }))
 	}

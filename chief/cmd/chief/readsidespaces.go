@@ -11,18 +11,19 @@ import (
 	"unicode/utf16"
 )
 
-// noBreakSpace is in text that was copied from a web page. It looks like a space, but YAML treats it as a letter.
+// noBreakSpace often ends up in text copied from a web page. It looks like a space, but YAML treats it as a letter.
 const noBreakSpace = "\u00a0"
 
-// quotedOrComment matches the parts of a line in which a no-break space does not change the structure of the file.
+// quotedOrComment matches quoted strings and comments in a line of YAML, where a no-break space does no harm.
 var quotedOrComment = regexp.MustCompile(`"(?:[^"\\]|\\.)*"|'[^']*'|(?:^|[ \t])#.*`)
 
-// noBreakSpaceError names the first line of a file with a no-break space, if ordinary spaces would change errs, the
-// errors of the file. Those often blame another line.
+// noBreakSpaceError checks whether no-break spaces caused the errors in a YAML file. If so, it returns an error naming
+// the first line that has one, because the parser's errors often blame a different line.
 func noBreakSpaceError(path string, data []byte, errs []error) error {
 	if len(errs) == 0 {
 		return nil
 	}
+
 	text := decodeText(data)
 	index := slices.IndexFunc(strings.Split(text, "\n"), func(line string) bool {
 		return strings.Contains(quotedOrComment.ReplaceAllString(line, ""), noBreakSpace)
@@ -30,6 +31,8 @@ func noBreakSpaceError(path string, data []byte, errs []error) error {
 	if index < 0 {
 		return nil
 	}
+
+	// Parse the file again with ordinary spaces. If the errors stay the same, the no-break spaces did not cause them.
 	_, remaining := new(readSidesSettings).readDocuments(path, []byte(strings.ReplaceAll(text, noBreakSpace, " ")))
 	if fmt.Sprint(errors.Join(remaining...)) == fmt.Sprint(errors.Join(errs...)) {
 		return nil
@@ -37,12 +40,14 @@ func noBreakSpaceError(path string, data []byte, errs []error) error {
 	return fmt.Errorf("%s, line %d has a no-break space (U+00A0): replace each one in the file with an ordinary space", path, index+1)
 }
 
-// decodeText returns the text of a file without its byte-order mark. As in YAML, only that mark selects UTF-16.
+// decodeText converts a file's contents to a string and removes the byte-order mark. As in YAML, the file is read as
+// UTF-16 only if it starts with a UTF-16 byte-order mark.
 func decodeText(data []byte) string {
 	const (
 		byteOrderMark = '\ufeff'
 		unitSize      = 2
 	)
+
 	for _, order := range []binary.ByteOrder{binary.LittleEndian, binary.BigEndian} {
 		if len(data) < unitSize || order.Uint16(data) != byteOrderMark {
 			continue
@@ -53,5 +58,6 @@ func decodeText(data []byte) string {
 		}
 		return string(utf16.Decode(units))
 	}
+
 	return string(bytes.TrimPrefix(data, []byte(string(byteOrderMark))))
 }

@@ -19,7 +19,7 @@ import (
 	"github.com/goeventstore/eventstore/server"
 )
 
-// serve is the command serve.
+// serve implements chief serve.
 type serve struct {
 	Connect string `env:"CHIEF_CONNECT" placeholder:"CONNECTION" help:"Connection string of the server or cluster that stores the events, such as kurrentdb://user:password@host:2113 or tcp://user:password@host:1113. Without it, chief runs an embedded server."`
 	DB      string `name:"db" env:"CHIEF_DB" placeholder:"DIR" help:"Directory in which the embedded server stores the events. Without it, they are kept in memory and lost on exit."`
@@ -27,7 +27,7 @@ type serve struct {
 	Health  string `placeholder:"ADDR" help:"Listen address for the /ready and /alive health checks, or off (default: port 8558 on COS_ADDRESS)."`
 }
 
-// Help is called by kong. It is the text below the summary.
+// Help returns the text that --help shows below the command's summary.
 func (*serve) Help() string {
 	return "All other settings are environment variables with the same names as in Chief of State. COS_WRITE_SIDE_HOST " +
 		"and COS_WRITE_SIDE_PORT are required and give the address of your write handler. See docs/programs/chief/README.md for the full list. " +
@@ -35,7 +35,7 @@ func (*serve) Help() string {
 		"When it is ready, chief prints the addresses that it listens on."
 }
 
-// Validate is called by kong. An error says that the command line is wrong.
+// Validate rejects conflicting storage flags and malformed addresses. kong calls it while parsing the command line.
 func (s *serve) Validate() error {
 	if s.Connect != "" && s.DB != "" {
 		return errors.New("--connect and --db cannot be used together: --db is for the embedded server (also check CHIEF_CONNECT and CHIEF_DB)")
@@ -43,6 +43,7 @@ func (s *serve) Validate() error {
 	if s.Memory && s.Connect+s.DB != "" {
 		return errors.New("--memory (CHIEF_MEMORY) cannot be used together with --connect (CHIEF_CONNECT) or --db (CHIEF_DB)")
 	}
+
 	if s.Connect != "" {
 		if _, err := eventstore.ParseTarget(s.Connect); err != nil {
 			return fmt.Errorf("--connect: %w", err)
@@ -54,13 +55,14 @@ func (s *serve) Validate() error {
 	return nil
 }
 
-// Run processes commands until ctx ends.
+// Run starts the service and processes commands until ctx is done or one of its servers or read sides fails.
 func (s *serve) Run(ctx context.Context, p process) (err error) {
 	env := newEnvironment(p.environ)
 	cfg, err := readSettings(env)
 	if err = errors.Join(err, s.checkStore(env)); err != nil {
 		return err
 	}
+
 	log := cfg.logger(p.err)
 	env.logIgnored(func(reason string, names []string) {
 		log.LogAttrs(ctx, slog.LevelWarn, "ignoring variables", slog.Any("variables", names), slog.String("reason", reason))
@@ -76,9 +78,10 @@ func (s *serve) Run(ctx context.Context, p process) (err error) {
 	}
 	defer ports.close()
 	log.LogAttrs(ctx, slog.LevelInfo, "ports are open", slog.Any("addresses", ports.addresses()))
+
 	state := health.NewServer()
-	state.SetServingStatus("", grpc_health_v1.HealthCheckResponse_NOT_SERVING) // until watch has asked EventStore
-	failed := make(chan error, 5)                                              // one for each listener, and one for the read sides
+	state.SetServingStatus("", grpc_health_v1.HealthCheckResponse_NOT_SERVING) // until the event store answers a ping
+	failed := make(chan error, 5)                                              // each of the four servers and the read sides can send without blocking
 	if ports.health != nil {
 		web := &http.Server{Handler: healthPages(state), ReadHeaderTimeout: 5 * time.Second}
 		go func() { failed <- web.Serve(ports.health) }()
@@ -90,30 +93,36 @@ func (s *serve) Run(ctx context.Context, p process) (err error) {
 		return err
 	}
 	defer reports.Close(ctx)
+
 	client, own, closeStore, err := s.open(ctx, log, reports.client)
 	if err != nil {
 		if ctx.Err() != nil {
-			return nil // the program was stopped before it was ready
+			return nil // being stopped during startup is not a failure
 		}
 		return err
 	}
 	defer func() { err = errors.Join(err, closeStore()) }()
+
 	writer, closeWriter, err := newWriter(cfg.handler, &reports)
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, closeWriter()) }()
+
 	service, err := newService(client, writer, &cfg) //nolint:contextcheck // compaction runs until Close
 	if err != nil {
 		return err
 	}
-	defer func() { _ = service.Close() }() // always nil
+	defer func() { _ = service.Close() }() // Close never fails
+
 	if own != nil && cfg.autoScavenge {
 		automatic := scavenger{client: client, stream: cfg.service + "~scavenges", folder: s.DB, leastGrowth: leastGrowth, log: log}
 		defer automatic.start(ctx)()
 	}
+
 	stopWatching := watch(ctx, client, state)
 	defer stopWatching()
+
 	clients := newAPI(service, state, &cfg, &reports, log) //nolint:contextcheck // each request has its own context
 	sides, err := newReadSides(client, own != nil, &cfg, &reports)
 	if err != nil {
@@ -122,9 +131,11 @@ func (s *serve) Run(ctx context.Context, p process) (err error) {
 	if sides != nil {
 		sides.Register(cmp.Or(clients.manager, clients.grpc))
 	}
-	if s.DB != "" && clients.manager != nil { // never on the port of the commands: a backup has all events
+	// Offer backups only on a separate manager port. Otherwise, any client could download all events.
+	if s.DB != "" && clients.manager != nil {
 		registerFolder(clients.manager, own, client, log) //nolint:contextcheck // each request has its own context
 	}
+
 	stopReadSides := sides.start(ctx, failed)
 	defer func() { err = errors.Join(err, stopReadSides()) }()
 	clients.start(ports, failed)
@@ -135,13 +146,14 @@ func (s *serve) Run(ctx context.Context, p process) (err error) {
 	if _, err := fmt.Fprintln(p.out, strings.Join(ports.addresses(), "\n")); err != nil {
 		return err
 	}
+
 	var ended <-chan struct{}
 	if own != nil {
 		ended = own.Done()
 	}
 	select {
 	case <-ctx.Done():
-	case <-ended: // closeStore returns the reason
+	case <-ended: // the embedded server has stopped; the deferred closeStore returns its error
 	case err = <-failed:
 	}
 	log.LogAttrs(ctx, slog.LevelInfo, "service stopping")

@@ -19,31 +19,31 @@ import (
 	"github.com/goeventstore/eventstore/internal/base/secure"
 )
 
-// settings are what the variables say.
+// settings is the configuration of chief serve, parsed from environment variables.
 type settings struct {
 	address, service      string
 	port                  int
-	grpc, http            bool // which protocols clients can use
+	grpc, http            bool // whether clients can use each protocol
 	httpAddress           string
 	httpPort              int
 	httpHosts             hosts
-	managerAddress        string // "" if the manager is on the port of the commands
+	managerAddress        string // the address for admin requests; empty if they share the main gRPC port
 	tls                   tlsSettings
-	maxState, maxWaiting  int // bytes, or 0 for the default of package chief
-	keepEvents            int // 0: all
+	maxState, maxWaiting  int // size limits in bytes; 0 selects the defaults of package chief
+	keepEvents            int // how many events compaction keeps per entity; 0 keeps all
 	autoScavenge          bool
 	subscriptions         bool
 	readSides             readSidesSettings
-	timeout               time.Duration // of a request
+	timeout               time.Duration // the time limit for each client request
 	handler               handlerSettings
-	propagated, persisted []string // names of headers
+	propagated, persisted []string // the request headers to forward to the write handler, and to store with events
 	checkTypes            bool
-	events, states        []string // names of messages
+	events, states        []string // the protobuf message names that are allowed if checkTypes is set
 	logLevel, logStyle    string
 	telemetry             bool
 }
 
-// handlerSettings say how to call the write handler.
+// handlerSettings configures the connection to the write handler. gRPC read handlers use it too.
 type handlerSettings struct {
 	protocol          string
 	useBreaker        bool
@@ -51,20 +51,23 @@ type handlerSettings struct {
 	host              string
 	port, connections int
 	tls               bool
-	timeout           time.Duration // of a call
-	maxState          int           // see settings
+	timeout           time.Duration // the time limit for each call to the handler
+	maxState          int           // the size limit for an entity's state, in bytes; 0 means the default
 	keepalive         keepaliveSettings
 }
 
-// keepaliveSettings say how to check connections to write and read handlers.
+// keepaliveSettings configures gRPC keepalive pings on the connections to write and read handlers.
 type keepaliveSettings struct {
 	enabled      bool
-	time, wait   time.Duration // time is 0 if its variable is not set
-	withoutCalls string        // "true", "false", or "" if its variable is not set
+	time, wait   time.Duration // the interval between pings (0 if not configured), and the timeout of a ping
+	withoutCalls string        // whether to ping idle connections: "true", "false", or "" if not configured
 }
 
-// parameters returns the settings with their defaults. A gRPC server with default settings closes a connection that has
-// pings more often than every 5 minutes, or pings without calls. Who sets the time has prepared the server for them.
+// parameters returns the gRPC keepalive parameters, with defaults filled in.
+//
+// By default we ping every 5 minutes and only during calls, because a default gRPC server disconnects clients that ping
+// more. If the user sets the interval, we assume that the server is configured for pings, and ping idle connections
+// too.
 func (k keepaliveSettings) parameters() keepalive.ClientParameters {
 	return keepalive.ClientParameters{
 		Time: cmp.Or(k.time, 5*time.Minute), Timeout: k.wait,
@@ -76,6 +79,7 @@ func readKeepalive(e *environment) (k keepaliveSettings) {
 	if k.enabled = e.yes("COS_GRPC_KEEPALIVE_ENABLED", false); !k.enabled {
 		return k
 	}
+
 	k.wait = e.duration("COS_GRPC_KEEPALIVE_TIMEOUT", time.Minute, time.Millisecond, time.Second, day)
 	if name := "COS_GRPC_KEEPALIVE_TIME"; e.get(name, "") != "" {
 		k.time = e.duration(name, 0, time.Millisecond, time.Second, year)
@@ -86,7 +90,8 @@ func readKeepalive(e *environment) (k keepaliveSettings) {
 	return k
 }
 
-// readSettings asks only for variables that have an effect. The others are ignored.
+// readSettings parses the configuration of chief serve. It reads a variable only if it has an effect with the other
+// settings, so that the unread variables can be logged as ignored.
 func readSettings(e *environment) (settings, error) {
 	s := settings{
 		logLevel:   e.choice("LOG_LEVEL", "info", "trace", "debug", "info", "warn", "warning", "error", "off"),
@@ -112,59 +117,71 @@ func readSettings(e *environment) (settings, error) {
 	if s.checkTypes {
 		s.events, s.states = e.types("COS_WRITE_SIDE_EVENT_PROTOS"), e.types("COS_WRITE_SIDE_STATE_PROTOS")
 	}
+
 	s.maxState = e.number("CHIEF_MAX_STATE_BYTES", 0, 0, maxResponse)
 	s.maxWaiting = e.number("CHIEF_MAX_WAITING_BYTES", 0, 0, math.MaxInt32)
 	s.handler.maxState = s.maxState
 	if s.keepEvents = e.number("CHIEF_KEEP_EVENTS", 0, 0, math.MaxInt32); s.keepEvents > 0 {
 		s.autoScavenge = e.yes("CHIEF_AUTO_SCAVENGE", true)
 	}
+
 	s.managerAddress = e.address("CHIEF_MANAGER_ADDRESS")
 	s.tls = readTLS(e, s.managerAddress != "")
+
 	if h := &s.handler; h.useBreaker {
 		h.breaker = chief.BreakerConfig{
 			Failures: e.number("COS_WRITE_SIDE_BREAKER_MAX_FAILURES", 5, 1, 100),
-			// It must be less than the time of the request. Otherwise the breaker does not count slow calls.
+			// Keep the call timeout below the request timeout. Otherwise, the breaker would not count slow calls as
+			// failures.
 			CallTimeout: min(s.timeout*9/10, e.duration("COS_WRITE_SIDE_BREAKER_CALL_TIMEOUT", time.Minute, time.Millisecond, time.Millisecond, 5*time.Minute)),
 			Reset:       e.duration("COS_WRITE_SIDE_BREAKER_RESET_TIMEOUT", time.Minute, time.Millisecond, time.Second, time.Hour),
 		}
 	}
+
 	s.subscriptions = e.yes("COS_SUBSCRIPTION_ENABLED", false)
 	s.readSides = readReadSides(e)
+
 	protocol := e.choice("COS_SERVER_PROTOCOL", "grpc", "grpc", "http", "both")
 	s.grpc, s.http = protocol != "http", protocol != "grpc"
 	if s.http {
 		s.httpAddress, s.httpPort = e.host("COS_HTTP_ADDRESS", s.address), e.number("COS_HTTP_PORT", 9001, 0, 65535)
 		s.httpHosts = e.hosts("CHIEF_HTTP_HOSTS")
 	}
+
 	for _, name := range []string{"OTEL_EXPORTER_OTLP_ENDPOINT", "OTEL_EXPORTER_OTLP_TRACES_ENDPOINT", "OTEL_EXPORTER_OTLP_METRICS_ENDPOINT"} {
 		endpoint := e.get(name, "")
 		s.telemetry = s.telemetry || endpoint != ""
-		if _, err := url.Parse(endpoint); err != nil && secure.FindPassword(endpoint) != "" { // the exporters would print it
+		// Reject a malformed URL that contains a password. Otherwise, the exporters would print the password.
+		if _, err := url.Parse(endpoint); err != nil && secure.FindPassword(endpoint) != "" {
 			e.invalid(name, "a URL such as http://collector:4317")
 		}
 	}
 	if on, off := e.yes("OTEL_JAVAAGENT_ENABLED", true), e.yes("OTEL_SDK_DISABLED", false); off || !on {
 		s.telemetry = false
 	}
+
 	return s, e.err()
 }
 
-// category reads the name of the service, and returns the first part of the names of its streams. EventStore ends this part
-// at the first "-", so "~" replaces it. No two services get the same streams, because a name cannot contain "~".
+// category reads the service name and returns the category of its streams, which is the prefix of their names.
 func (e *environment) category(name, fallback string) string {
 	service := e.get(name, fallback)
 	if utf8.RuneCountInString(service) > 64 || !utf8.ValidString(service) || strings.HasPrefix(service, "$") ||
 		strings.Contains(service, "~") || strings.ContainsFunc(service, unicode.IsControl) {
 		e.invalid(name, `1 to 64 characters, without "~" or a leading "$"`)
 	}
+
+	// EventStore ends a category at the first "-", so we replace "-" with "~". Two services cannot end up with the same
+	// category, because "~" is not allowed in their names.
 	return strings.ReplaceAll(service, "-", "~")
 }
 
-// logger returns a logger that writes to w.
+// logger returns a logger that writes to w with the configured level and format.
 func (s *settings) logger(w io.Writer) *slog.Logger {
 	options := &slog.HandlerOptions{Level: map[string]slog.Level{
 		"trace": slog.LevelDebug, "debug": slog.LevelDebug, "warn": slog.LevelWarn, "warning": slog.LevelWarn, "error": slog.LevelError,
 	}[s.logLevel]}
+
 	switch {
 	case s.logLevel == "off":
 		return slog.New(slog.DiscardHandler)
@@ -181,7 +198,8 @@ func (s *settings) logger(w io.Writer) *slog.Logger {
 	return slog.New(slog.NewTextHandler(w, options))
 }
 
-// ignored are the variables that have no effect, by the beginning of their names. The first row that fits counts.
+// ignored lists the reasons why a variable can have no effect, each with the name prefixes that it applies to. The
+// first matching row wins.
 var ignored = []struct {
 	reason string
 	names  []string
@@ -208,7 +226,8 @@ var ignored = []struct {
 	{"unknown variable", []string{"COS_", "CHIEF_MAX_", "CHIEF_KEEP_", "CHIEF_AUTO_", "CHIEF_MANAGER_", "CHIEF_HTTP_"}},
 }
 
-// logIgnored names the variables that are set and have no effect. It does not log their values, which can be passwords.
+// logIgnored reports the variables that are set but have no effect, grouped by reason. It omits their values, which may
+// be passwords.
 func (e *environment) logIgnored(log func(reason string, names []string)) {
 	reasons := make(map[string][]string)
 	for name := range e.values {
@@ -219,6 +238,7 @@ func (e *environment) logIgnored(log func(reason string, names []string)) {
 			}
 		}
 	}
+
 	for _, row := range ignored {
 		if names := reasons[row.reason]; names != nil {
 			slices.Sort(names)

@@ -17,12 +17,13 @@ import (
 	"github.com/goeventstore/eventstore/server"
 )
 
-// checkStore refuses to keep the events in memory if the variables name a database, because then somebody expects them
-// to last.
+// checkStore returns an error if no store was chosen but a PostgreSQL variable (COS_DB_*) is set. That user expects the
+// events to be durable, and the default in-memory store would lose them.
 func (s *serve) checkStore(e *environment) error {
 	if s.Connect != "" || s.DB != "" || s.Memory {
 		return nil
 	}
+
 	for _, name := range slices.Sorted(maps.Keys(e.values)) {
 		if strings.HasPrefix(name, "COS_DB_") {
 			return fmt.Errorf("%s is set, but chief does not store events in PostgreSQL. Choose a store: "+
@@ -33,21 +34,24 @@ func (s *serve) checkStore(e *environment) error {
 	return nil
 }
 
-// connectTimeout is how long the program waits for EventStore, which may have been started at the same time.
+// connectTimeout is how long to wait for the event store at startup. It is generous because the store may be starting
+// too.
 const connectTimeout = time.Minute
 
-// pipeSize is how many bytes can wait in each direction between the program and its own server.
+// pipeSize is the buffer size, in each direction, of the in-memory connection to the embedded server.
 const pipeSize = 256 << 10
 
-// open returns a client for the events. own is the program's own server, or nil with --connect. It has no port: the
-// client reaches it through a pipe in memory.
+// open connects to the event store. Without --connect, it first starts an embedded server and returns it as own. The
+// embedded server opens no port, and the client reaches it through an in-memory pipe.
 func (s *serve) open(ctx context.Context, log *slog.Logger, options []eventstore.Option) (client *eventstore.Client, own *server.Server, closeAll func() error, err error) {
 	target, closeServer := s.Connect, func() error { return nil }
 	if target == "" {
 		if s.DB == "" {
 			log.LogAttrs(ctx, slog.LevelWarn, "events are in memory and will be lost on exit: use --connect or --db to keep them")
 		}
-		// It has no projections. Nothing reads their links, and a scavenge would leave those to removed events.
+
+		// Leave projections disabled. chief never reads their links, and a scavenge would leave links to removed events
+		// behind.
 		pipe := bufconn.Listen(pipeSize)
 		own, err = server.Start(server.Config{ //nolint:contextcheck // Start does not wait
 			DB: s.DB, HTTP: server.Off, Logger: slog.New(warnings{log.Handler()}),
@@ -56,14 +60,17 @@ func (s *serve) open(ctx context.Context, log *slog.Logger, options []eventstore
 		if err != nil {
 			return nil, nil, nil, err
 		}
+
 		target, closeServer = own.AdminURL(), own.Close
 		options = append(options, eventstore.WithDialer(func(ctx context.Context, _, _ string) (net.Conn, error) { return pipe.DialContext(ctx) }))
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, connectTimeout)
 	defer cancel()
 	options = append(options, eventstore.WithLogger(log))
 	if parsed, err := eventstore.ParseTarget(target); err == nil && parsed.User != "" {
-		options = append(options, eventstore.WithAuthenticate()) // report a wrong password now, not with the first command
+		// Authenticate now, so that a wrong password fails at startup and not at the first command.
+		options = append(options, eventstore.WithAuthenticate())
 	}
 	client, err = eventstore.Connect(ctx, target, options...)
 	if err != nil {
@@ -72,8 +79,8 @@ func (s *serve) open(ctx context.Context, log *slog.Logger, options []eventstore
 	return client, own, func() error { return errors.Join(client.Close(), closeServer()) }, nil
 }
 
-// warnings logs only warnings and errors. The other messages of the program's own server name an address that does not
-// exist.
+// warnings is a log handler that passes on only warnings and errors. It hides the embedded server's other messages,
+// which mention a listen address that does not exist.
 type warnings struct{ slog.Handler }
 
 // Enabled implements slog.Handler.

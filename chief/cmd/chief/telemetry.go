@@ -29,29 +29,32 @@ import (
 	eventstoreotel "github.com/goeventstore/eventstore/plugin/otel"
 )
 
-// telemetry has the options that make gRPC, HTTP and the client of EventStore report traces and metrics. The zero value has none.
+// telemetry holds the OpenTelemetry instrumentation for gRPC, HTTP and the event store client. The zero value disables
+// traces and metrics.
 type telemetry struct {
 	server  []grpc.ServerOption
 	handler []grpc.DialOption
 	client  []eventstore.Option
-	tracer  oteltrace.Tracer            // for HTTP, or nil
-	close   func(context.Context) error // or nil
+	tracer  oteltrace.Tracer            // creates the spans of HTTP requests; nil if telemetry is disabled
+	close   func(context.Context) error // flushes and stops the exporters; nil if telemetry is disabled
 }
 
 var propagator = propagation.NewCompositeTextMapPropagator(propagation.TraceContext{}, propagation.Baggage{})
 
-// closeTelemetry is how long the program tries to send the last spans.
+// closeTelemetry is how long shutdown waits for the remaining spans and metrics to be sent.
 const closeTelemetry = 5 * time.Second
 
-// newTelemetry sends traces and metrics to the collector that the standard variables of OpenTelemetry name. The packages of
-// OpenTelemetry read these variables themselves, from the environment of the process.
+// newTelemetry sets up the export of traces and metrics to an OpenTelemetry collector. The exporters read the standard
+// OTEL_ variables, such as the collector's address, directly from the process environment.
 func newTelemetry(ctx context.Context, s *settings, log *slog.Logger) (t telemetry, err error) {
 	if !s.telemetry {
 		return t, nil
 	}
+
 	otel.SetErrorHandler(otel.ErrorHandlerFunc(func(err error) {
 		log.LogAttrs(ctx, slog.LevelWarn, "telemetry was not sent", slog.Any("err", err))
 	}))
+
 	var forSpans []otlptracegrpc.Option
 	if security := collectorTLS("TRACES", log); security != nil {
 		forSpans = append(forSpans, otlptracegrpc.WithTLSCredentials(security))
@@ -60,6 +63,7 @@ func newTelemetry(ctx context.Context, s *settings, log *slog.Logger) (t telemet
 	if security := collectorTLS("METRICS", log); security != nil {
 		forFigures = append(forFigures, otlpmetricgrpc.WithTLSCredentials(security))
 	}
+
 	spans, err := otlptracegrpc.New(ctx, forSpans...)
 	if err != nil {
 		return t, err
@@ -68,9 +72,11 @@ func newTelemetry(ctx context.Context, s *settings, log *slog.Logger) (t telemet
 	if err != nil {
 		return t, errors.Join(err, spans.Shutdown(ctx))
 	}
+
 	traces := trace.NewTracerProvider(trace.WithBatcher(validTextExporter{spans}))
 	metrics := metric.NewMeterProvider(metric.WithReader(metric.NewPeriodicReader(figures)))
 	t.tracer = traces.Tracer("github.com/goeventstore/eventstore/chief/cmd/chief")
+
 	options := []otelgrpc.Option{
 		otelgrpc.WithTracerProvider(traces), otelgrpc.WithMeterProvider(metrics), otelgrpc.WithPropagators(propagator),
 		otelgrpc.WithFilter(filters.Not(filters.HealthCheck())),
@@ -80,6 +86,7 @@ func newTelemetry(ctx context.Context, s *settings, log *slog.Logger) (t telemet
 	t.client = []eventstore.Option{eventstore.WithHooks(eventstoreotel.New(
 		eventstoreotel.WithTracerProvider(traces), eventstoreotel.WithMeterProvider(metrics), eventstoreotel.WithPropagator(propagator),
 	))}
+
 	t.close = func(ctx context.Context) error {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), closeTelemetry)
 		defer cancel()
@@ -88,12 +95,12 @@ func newTelemetry(ctx context.Context, s *settings, log *slog.Logger) (t telemet
 	return t, nil
 }
 
-// collectorTLS returns the TLS for a signal such as TRACES, if the variables of OpenTelemetry name files for it. The
-// exporters would read these only once. For files that cannot be used, it logs the cause and returns nil, which leaves
-// them to the exporters.
+// collectorTLS returns the TLS credentials for exporting a signal (TRACES or METRICS), or nil if the OTEL_ variables
+// name no certificate files. The credentials pick up renewed files, which the exporters would read only once.
 func collectorTLS(signal string, log *slog.Logger) credentials.TransportCredentials {
 	var ca, cert, key pemfile.File
-	for _, prefix := range []string{"OTEL_EXPORTER_OTLP_", "OTEL_EXPORTER_OTLP_" + signal + "_"} { // the second replaces the first
+	// The variables for a specific signal override the general ones.
+	for _, prefix := range []string{"OTEL_EXPORTER_OTLP_", "OTEL_EXPORTER_OTLP_" + signal + "_"} {
 		file := func(name string) pemfile.File { return pemFile(prefix+name, os.Getenv(prefix+name)) }
 		if f := file("CERTIFICATE"); f.Path != "" {
 			ca = f
@@ -102,31 +109,35 @@ func collectorTLS(signal string, log *slog.Logger) credentials.TransportCredenti
 			cert, key = c, k
 		}
 	}
+
 	files, err := pemfile.NewRenewable(func(read pemfile.ReadFunc) (*tls.Config, error) { return clientTLS(read, ca, cert, key) })
 	if err != nil {
 		log.Warn("cannot load the TLS files for the collector", slog.String("signal", signal), slog.Any("err", err))
-		return nil
+		return nil // let the exporter handle the files itself
 	}
 	if ca.Path+cert.Path == "" {
 		return nil
 	}
+
 	current := func() *tls.Config { return files.Current(log) }
 	return renewedClient{credentials.NewTLS(current()), current}
 }
 
-// traceRequests gives each request of the HTTP API a span, which continues the trace of the client.
+// traceRequests is middleware that records a span for each HTTP API request, continuing the client's trace.
 func (t *telemetry) traceRequests(next http.Handler) http.Handler {
 	if t.tracer == nil {
 		return next
 	}
+
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		name := "HTTP" // a name must not have the id of an entity
+		name := "HTTP" // never use the raw path as the span name, because it contains an entity ID
 		switch {
 		case r.Method == http.MethodPost && strings.HasPrefix(r.URL.Path, "/v1/commands/"):
 			name = "POST /v1/commands/{entityId}/process"
 		case r.Method == http.MethodGet && strings.HasPrefix(r.URL.Path, "/v1/entities/"):
 			name = "GET /v1/entities/{entityId}/state"
 		}
+
 		ctx := propagator.Extract(r.Context(), propagation.HeaderCarrier(r.Header))
 		ctx, span := t.tracer.Start(ctx, name, oteltrace.WithSpanKind(oteltrace.SpanKindServer))
 		defer span.End()
@@ -134,7 +145,7 @@ func (t *telemetry) traceRequests(next http.Handler) http.Handler {
 	})
 }
 
-// tracedResponse adds the status of a response to its span.
+// tracedResponse is a ResponseWriter that records the HTTP status code in the request's span.
 type tracedResponse struct {
 	http.ResponseWriter
 	span oteltrace.Span
@@ -146,7 +157,7 @@ func (w tracedResponse) WriteHeader(status int) {
 	w.ResponseWriter.WriteHeader(status)
 }
 
-// Unwrap is called by http.ResponseController.
+// Unwrap gives http.ResponseController access to the underlying ResponseWriter.
 func (w tracedResponse) Unwrap() http.ResponseWriter { return w.ResponseWriter }
 
 func setStatus(span oteltrace.Span, status int) {
@@ -156,7 +167,7 @@ func setStatus(span oteltrace.Span, status int) {
 	}
 }
 
-// traceCalls gives each call of a handler over HTTP a span, and passes the trace on.
+// traceCalls wraps an HTTP transport so that each call to a handler gets a span and carries the trace context.
 func (t *telemetry) traceCalls(next http.RoundTripper) http.RoundTripper {
 	if t.tracer == nil {
 		return next
@@ -173,8 +184,10 @@ type tracedTransport struct {
 func (t tracedTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	ctx, span := t.tracer.Start(r.Context(), r.Method+" "+r.URL.Path, oteltrace.WithSpanKind(oteltrace.SpanKindClient))
 	defer span.End()
+
 	r = r.Clone(ctx)
 	propagator.Inject(ctx, propagation.HeaderCarrier(r.Header))
+
 	response, err := t.next.RoundTrip(r)
 	if err != nil {
 		span.SetStatus(codes.Error, err.Error())
@@ -184,7 +197,8 @@ func (t tracedTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	return response, nil
 }
 
-// Close sends what is left. A collector that cannot be reached is no reason for the program to fail.
+// Close flushes the remaining spans and metrics. It only logs errors, because an unreachable collector should not make
+// the program fail.
 func (t *telemetry) Close(ctx context.Context) {
 	if t.close != nil {
 		if err := t.close(ctx); err != nil {

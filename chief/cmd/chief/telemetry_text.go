@@ -9,8 +9,8 @@ import (
 	"go.opentelemetry.io/otel/sdk/trace"
 )
 
-// validTextExporter replaces the bytes in spans that are not UTF-8. OTLP would drop the whole batch for one of them.
-// It wraps the exporter because otelgrpc copies the error messages of handlers into spans as they are.
+// validTextExporter replaces invalid UTF-8 in spans before exporting them. Otherwise, OTLP would drop the whole batch
+// for one bad byte. The fix is applied at export because otelgrpc copies handlers' error messages into spans unchanged.
 type validTextExporter struct{ trace.SpanExporter }
 
 // ExportSpans implements trace.SpanExporter.
@@ -48,7 +48,7 @@ func (s validTextSpan) Events() []trace.Event {
 	return events
 }
 
-// validAttributes returns a copy of attrs in which each string value is valid.
+// validAttributes returns a copy of attrs with invalid UTF-8 replaced in the string values.
 func validAttributes(attrs []attribute.KeyValue) []attribute.KeyValue {
 	valid := slices.Clone(attrs)
 	for i, a := range valid {

@@ -16,29 +16,34 @@ import (
 	"github.com/goeventstore/eventstore/internal/base/pemfile"
 )
 
-// tlsSettings have the TLS of the ports. All are nil without TLS.
+// tlsSettings holds the server certificate and the CAs for verifying clients. All fields are nil if TLS is disabled.
 type tlsSettings struct {
 	pair                *pemfile.Renewable[*tls.Certificate]
-	clientCA, managerCA *pemfile.Renewable[*x509.CertPool] // nil if the clients of the port need no certificate
+	clientCA, managerCA *pemfile.Renewable[*x509.CertPool] // nil if the port requires no client certificate
 }
 
-// readTLS reads the variables for TLS and their files. ownPort says whether the manager has a port of its own.
+// readTLS reads the CHIEF_TLS_ variables and loads the files that they name. ownPort is true if admin requests have a
+// separate manager port.
 func readTLS(e *environment, ownPort bool) (s tlsSettings) {
 	file := func(name string) pemfile.File { return pemFile(name, e.get(name, "")) }
 	cert, key := file("CHIEF_TLS_CERT"), file("CHIEF_TLS_KEY")
 	clientCA, managerCA := file("CHIEF_TLS_CLIENT_CA"), file("CHIEF_TLS_MANAGER_CLIENT_CA")
+
+	// Reject unknown TLS variables. Otherwise, a typo could leave a port unprotected.
 	for _, name := range slices.Sorted(maps.Keys(e.values)) {
-		if strings.HasPrefix(name, "CHIEF_TLS_") && !e.read[name] { // a wrong name must not leave a port open
+		if strings.HasPrefix(name, "CHIEF_TLS_") && !e.read[name] {
 			e.errs = append(e.errs, fmt.Errorf("unknown variable %s: the TLS variables are %s, %s, %s and %s",
 				name, cert.Setting, key.Setting, clientCA.Setting, managerCA.Setting))
 		}
 	}
+
 	if cert.Path+key.Path+clientCA.Path+managerCA.Path == "" {
 		return s
 	}
 	if managerCA.Path != "" && !ownPort {
 		e.invalid("CHIEF_MANAGER_ADDRESS", "HOST:PORT, because "+managerCA.Setting+" applies to a separate manager port")
 	}
+
 	var err error
 	s.pair, err = pemfile.NewRenewable(func(read pemfile.ReadFunc) (*tls.Certificate, error) { return pemfile.KeyPair(read, cert, key) })
 	if err == nil && clientCA.Path != "" {
@@ -54,20 +59,24 @@ func readTLS(e *environment, ownPort bool) (s tlsSettings) {
 	return s
 }
 
-// port returns the configuration of a port, or nil without TLS. Unless authorities is nil, each client needs a
-// certificate from them.
+// port returns the TLS configuration for a listening port, or nil if TLS is disabled. If authorities is not nil,
+// clients must present a certificate signed by one of those CAs.
 func (s tlsSettings) port(authorities *pemfile.Renewable[*x509.CertPool], log *slog.Logger) *tls.Config {
 	if s.pair == nil {
 		return nil
 	}
+
 	c := &tls.Config{MinVersion: tls.VersionTLS12, GetCertificate: func(*tls.ClientHelloInfo) (*tls.Certificate, error) {
 		return s.pair.Current(log), nil
 	}}
 	if authorities == nil {
 		return c
 	}
+
 	c.ClientAuth = tls.RequireAndVerifyClientCert
-	c.SessionTicketsDisabled = true // a resumed session could outlive the authority that has admitted it
+	// Disable session resumption. Otherwise, a client could resume a session after its CA has been removed.
+	c.SessionTicketsDisabled = true
+
 	outer := c.Clone()
 	outer.GetConfigForClient = func(*tls.ClientHelloInfo) (*tls.Config, error) {
 		now := c.Clone()
@@ -77,9 +86,9 @@ func (s tlsSettings) port(authorities *pemfile.Renewable[*x509.CertPool], log *s
 	return outer
 }
 
-// renewedClient is the TLS of a gRPC client whose files can be renewed.
+// renewedClient provides gRPC client credentials that use the latest certificate files for each new connection.
 type renewedClient struct {
-	credentials.TransportCredentials // of the start
+	credentials.TransportCredentials // built from the files as they were at startup
 	current                          func() *tls.Config
 }
 
@@ -93,7 +102,8 @@ func (c renewedClient) Clone() credentials.TransportCredentials {
 	return renewedClient{c.TransportCredentials.Clone(), c.current}
 }
 
-// clientTLS returns the configuration of a client. Files without a path are not used.
+// clientTLS builds a client's TLS configuration from a CA file and a key pair. Both are optional: leave their paths
+// empty.
 func clientTLS(read pemfile.ReadFunc, ca, cert, key pemfile.File) (c *tls.Config, err error) {
 	c = &tls.Config{MinVersion: tls.VersionTLS12}
 	if ca.Path != "" {
@@ -102,6 +112,7 @@ func clientTLS(read pemfile.ReadFunc, ca, cert, key pemfile.File) (c *tls.Config
 			return nil, err
 		}
 	}
+
 	if cert.Path+key.Path != "" {
 		pair, err := pemfile.KeyPair(read, cert, key)
 		if err != nil {
@@ -112,8 +123,8 @@ func clientTLS(read pemfile.ReadFunc, ca, cert, key pemfile.File) (c *tls.Config
 	return c, nil
 }
 
-// pemFile returns the file that a variable or flag names. A damaged block in it is an error, so that no port starts with only a
-// part of its authorities or of its chain.
+// pemFile describes the PEM file that a variable or flag names. The file is parsed strictly, so a damaged block is an
+// error. Otherwise, a port could start with only some of its CAs or part of its certificate chain.
 func pemFile(setting, path string) pemfile.File {
 	return pemfile.File{Setting: setting, Path: path, Strict: true}
 }
