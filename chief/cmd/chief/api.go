@@ -106,21 +106,21 @@ type api struct {
 }
 
 // newAPI creates the servers without starting them, so the caller can still register more gRPC services.
-func newAPI(service *chief.Service, state *health.Server, cfg *settings, reports *telemetry, log *slog.Logger) *api {
+func newAPI(service *chief.Service, state *health.Server, cfg *settings, tel *telemetry, log *slog.Logger) *api {
 	a := &api{service: service}
 	limit := grpc.MaxRecvMsgSize(messageLimit(maxCommand, cfg.maxState))
-	a.grpc = newGRPCServer(state, cfg.tls.port(cfg.tls.clientCA, log), append(slices.Concat(reports.server, service.ServerOptions()), limit))
+	a.grpc = newGRPCServer(state, cfg.tls.port(cfg.tls.clientCA, log), append(slices.Concat(tel.server, service.ServerOptions()), limit))
 	service.Register(a.grpc) // also registers gRPC reflection
 
 	if cfg.managerAddress != "" {
-		a.manager = newGRPCServer(state, cfg.tls.port(cfg.tls.managerCA, log), slices.Clone(reports.server))
+		a.manager = newGRPCServer(state, cfg.tls.port(cfg.tls.managerCA, log), slices.Clone(tel.server))
 		service.Register(onlyReflection{a.manager})
 	}
 
 	resolvConf, _ := os.ReadFile("/etc/resolv.conf") // the file is optional: some systems do not have it
 	allowed := slices.Concat(privateHosts, serviceHosts(resolvConf), cfg.httpHosts, hosts{strings.ToLower(cfg.httpAddress)})
 	a.http = &http.Server{
-		Handler: allowed.check(reports.traceRequests(service.HTTPHandler())), TLSConfig: cfg.tls.port(cfg.tls.clientCA, log),
+		Handler: allowed.check(tel.traceRequests(service.HTTPHandler())), TLSConfig: cfg.tls.port(cfg.tls.clientCA, log),
 		ReadHeaderTimeout: 5 * time.Second, IdleTimeout: 2 * time.Minute, ErrorLog: slog.NewLogLogger(log.Handler(), slog.LevelWarn),
 	}
 	return a

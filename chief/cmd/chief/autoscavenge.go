@@ -14,9 +14,9 @@ import (
 )
 
 const (
-	scavengeCheck = 10 * time.Second // how often to check whether a scavenge is due
-	scavengeRetry = 10 * time.Minute // the retry delay after a failed scavenge, such as on a full disk
-	leastGrowth   = 32 << 20         // the log must grow by at least this many bytes between two scavenges
+	scavengeCheckInterval = 10 * time.Second // how often to check whether a scavenge is due
+	scavengeRetryDelay    = 10 * time.Minute // the retry delay after a failed scavenge, such as on a full disk
+	minGrowth             = 32 << 20         // the log must grow by at least this many bytes between two scavenges
 )
 
 // scavenger reclaims the disk space of compacted events in the embedded server.
@@ -24,15 +24,15 @@ const (
 // A scavenge copies the whole database file, so the next scavenge waits until the log has grown by the size of that
 // copy. This keeps the total time spent copying proportional to the amount of data written.
 type scavenger struct {
-	client      *eventstore.Client
-	stream      string // the stream that records the most recent scavenge
-	folder      string // the database directory; empty if the events are kept in memory
-	leastGrowth int64
-	log         *slog.Logger
+	client    *eventstore.Client
+	stream    string // the stream that records the most recent scavenge
+	dir       string // the database directory; empty if the events are kept in memory
+	minGrowth int64
+	log       *slog.Logger
 }
 
-// scavenged is the record stored after each scavenge. It determines when the next scavenge is due.
-type scavenged struct {
+// scavengeRecord is stored after each scavenge. It determines when the next scavenge is due.
+type scavengeRecord struct {
 	Position int64 `json:"position"` // the log position of the last event before the scavenge
 	Size     int64 `json:"size"`     // the size of the database file after the scavenge, in bytes
 }
@@ -43,17 +43,17 @@ func (s *scavenger) start(ctx context.Context) (stop func()) {
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		for wait := scavengeCheck; ; {
+		for wait := scavengeCheckInterval; ; {
 			select {
 			case <-ctx.Done():
 				return
 			case <-time.After(wait):
 			}
 
-			wait = scavengeCheck
+			wait = scavengeCheckInterval
 			if err := s.scavengeIfDue(ctx); err != nil && ctx.Err() == nil && !errors.Is(err, eventstore.ErrScavengeInProgress) {
 				s.log.LogAttrs(ctx, slog.LevelWarn, "automatic scavenge failed, retrying later", slog.Any("err", err))
-				wait = scavengeRetry
+				wait = scavengeRetryDelay
 			}
 		}
 	}()
@@ -61,31 +61,31 @@ func (s *scavenger) start(ctx context.Context) (stop func()) {
 }
 
 func (s *scavenger) scavengeIfDue(ctx context.Context) error {
-	var last scavenged
+	var last scavengeRecord
 	if _, err := layout.LastStored(ctx, s.client, s.stream, &last); err != nil {
 		return err
 	}
 	end, err := s.client.LastEvent(ctx, eventstore.AllStreams, eventstore.RawLinks())
-	if err != nil || end.Position.Commit-last.Position < max(last.Size, s.leastGrowth) {
+	if err != nil || end.Position.Commit-last.Position < max(last.Size, s.minGrowth) {
 		return err
 	}
 
-	began := time.Now()
+	start := time.Now()
 	result, err := s.client.Scavenge(ctx)
 	if err != nil {
 		return err
 	}
 
-	last = scavenged{Position: end.Position.Commit}
-	if s.folder != "" {
-		file, err := os.Stat(filepath.Join(s.folder, "eventstore.db"))
+	last = scavengeRecord{Position: end.Position.Commit}
+	if s.dir != "" {
+		file, err := os.Stat(filepath.Join(s.dir, "eventstore.db"))
 		if err != nil {
 			return err
 		}
 		last.Size = file.Size()
 	}
 	s.log.LogAttrs(ctx, slog.LevelInfo, "events scavenged", slog.Int64("removed_bytes", result.Saved), slog.Int64("file_bytes", last.Size),
-		slog.String("took", time.Since(began).Round(time.Millisecond).String()))
+		slog.String("took", time.Since(start).Round(time.Millisecond).String()))
 
 	if _, err := s.client.AppendOne(ctx, s.stream, eventstore.Any, eventstore.JSONEvent("scavenged", last)); err != nil {
 		return err

@@ -28,9 +28,9 @@ import (
 // number of removed bytes as an Int64Value.
 const folderService = "goeventstore.chief.v1.FolderService"
 
-const noFolderService = "Start chief serve with --db and CHIEF_MANAGER_ADDRESS, and pass that address with --address"
+const folderServiceAdvice = "Start chief serve with --db and CHIEF_MANAGER_ADDRESS, and pass that address with --address"
 
-func registerFolder(s grpc.ServiceRegistrar, own *server.Server, client *eventstore.Client, log *slog.Logger) {
+func registerFolderService(s grpc.ServiceRegistrar, embedded *server.Server, client *eventstore.Client, log *slog.Logger) {
 	scavenge := func(ctx context.Context, _ *emptypb.Empty) (*wrapperspb.Int64Value, error) {
 		result, err := client.Scavenge(ctx)
 		if err != nil {
@@ -44,7 +44,7 @@ func registerFolder(s grpc.ServiceRegistrar, own *server.Server, client *eventst
 		if err := stream.RecvMsg(new(emptypb.Empty)); err != nil {
 			return err
 		}
-		if err := own.Backup(stream.Context(), backupSender{stream}); err != nil {
+		if err := embedded.Backup(stream.Context(), backupSender{stream}); err != nil {
 			return status.Error(codes.Aborted, err.Error())
 		}
 		log.LogAttrs(stream.Context(), slog.LevelInfo, "backup sent")
@@ -89,7 +89,7 @@ func (b *backupCommand) Run(ctx context.Context, p process) error {
 
 // receive downloads a backup from the running server into w. It returns nil only if the whole backup was written.
 func (b *backupCommand) receive(ctx context.Context, w io.Writer) error {
-	return b.use(ctx, noFolderService, func(conn *grpc.ClientConn) error {
+	return b.withConn(ctx, folderServiceAdvice, func(conn *grpc.ClientConn) error {
 		stream, err := conn.NewStream(ctx, &grpc.StreamDesc{ServerStreams: true}, "/"+folderService+"/Backup")
 		if err != nil {
 			return err
@@ -115,7 +115,7 @@ type scavengeCommand struct{ managerFlags }
 
 // Run asks the server to scavenge, waits until it has finished, and prints the number of bytes removed.
 func (s *scavengeCommand) Run(ctx context.Context, p process) error {
-	return s.use(ctx, noFolderService, func(conn *grpc.ClientConn) error {
+	return s.withConn(ctx, folderServiceAdvice, func(conn *grpc.ClientConn) error {
 		var removed wrapperspb.Int64Value
 		if err := conn.Invoke(ctx, "/"+folderService+"/Scavenge", new(emptypb.Empty), &removed); err != nil {
 			return err

@@ -50,9 +50,9 @@ func (f *managerFlags) credentials() (credentials.TransportCredentials, error) {
 	return credentials.NewTLS(c), nil
 }
 
-// use connects to the running chief serve, calls do with the connection, and turns a gRPC error into a message for the
-// user. missing is the advice to show if the server does not implement the method.
-func (f *managerFlags) use(ctx context.Context, missing string, do func(*grpc.ClientConn) error) error {
+// withConn connects to the running chief serve, calls do with the connection, and turns a gRPC error into a message for
+// the user. unimplementedAdvice is shown if the server does not implement the method.
+func (f *managerFlags) withConn(ctx context.Context, unimplementedAdvice string, do func(*grpc.ClientConn) error) error {
 	security, err := f.credentials()
 	if err != nil {
 		return err
@@ -79,7 +79,7 @@ func (f *managerFlags) use(ctx context.Context, missing string, do func(*grpc.Cl
 		}
 		return fmt.Errorf("%s: %s. Check that chief serve is running there, or set --address. %s", f.Address, text, hint)
 	case failure.Code() == codes.Unimplemented:
-		return fmt.Errorf("%s: %s. %s", f.Address, text, missing)
+		return fmt.Errorf("%s: %s. %s", f.Address, text, unimplementedAdvice)
 	}
 	return fmt.Errorf("%s: %s", f.Address, text)
 }

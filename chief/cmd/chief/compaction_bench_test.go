@@ -38,8 +38,8 @@ func (acceptAll) HandleReadSide(context.Context, *cospb.HandleReadSideRequest) (
 func BenchmarkFolder(b *testing.B) {
 	for _, keep := range []string{"0", "10"} {
 		b.Run("CHIEF_KEEP_EVENTS="+keep, func(b *testing.B) {
-			folder := b.TempDir()
-			client := serveFolder(b, folder, "CHIEF_KEEP_EVENTS="+keep)
+			dir := b.TempDir()
+			client := serveDir(b, dir, "CHIEF_KEEP_EVENTS="+keep)
 			var (
 				sent    atomic.Int64
 				clients sync.WaitGroup
@@ -54,13 +54,13 @@ func BenchmarkFolder(b *testing.B) {
 						data := make([]byte, 6<<10)
 						_, _ = rand.Read(data)
 						command, _ := anypb.New(wrapperspb.String(base64.StdEncoding.EncodeToString(data)))
-						began := time.Now()
+						start := time.Now()
 						if _, err := client.ProcessCommand(b.Context(), &cospb.ProcessCommandRequest{EntityId: strconv.Itoa(i % 100), Command: command}); err != nil {
 							b.Error(err)
 							return
 						}
-						took := time.Since(began)
-						if file, err := os.Stat(filepath.Join(folder, "eventstore.db")); err == nil {
+						took := time.Since(start)
+						if file, err := os.Stat(filepath.Join(dir, "eventstore.db")); err == nil {
 							mu.Lock()
 							largest[4*i/b.N], slowest = max(largest[4*i/b.N], file.Size()), max(slowest, took)
 							mu.Unlock()
@@ -77,8 +77,8 @@ func BenchmarkFolder(b *testing.B) {
 	}
 }
 
-// serveFolder runs the program with a write handler and a read handler.
-func serveFolder(b *testing.B, folder, variable string) cospb.ChiefOfStateServiceClient {
+// serveDir runs the program with a write handler and a read handler.
+func serveDir(b *testing.B, dir, variable string) cospb.ChiefOfStateServiceClient {
 	b.Helper()
 	listener, err := (&net.ListenConfig{}).Listen(b.Context(), "tcp", "127.0.0.1:0")
 	require.NoError(b, err)
@@ -94,7 +94,7 @@ func serveFolder(b *testing.B, folder, variable string) cospb.ChiefOfStateServic
 	out, in := io.Pipe()
 	code := make(chan int, 1)
 	go func() {
-		code <- run(b.Context(), []string{"serve", "--db", folder, "--health", "off"}, process{environ, in, os.Stderr})
+		code <- run(b.Context(), []string{"serve", "--db", dir, "--health", "off"}, process{environ, in, os.Stderr})
 		_ = in.Close()
 	}()
 	b.Cleanup(func() { require.Zero(b, <-code) })

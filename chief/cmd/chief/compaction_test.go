@@ -16,16 +16,16 @@ import (
 
 // The last read side was removed from the configuration, so that the program runs none.
 func TestForgetAReadSideOfTheProgram(t *testing.T) {
-	h, folder := readHandler{got: make(chan string, 10)}, t.TempDir()
+	h, dir := readHandler{got: make(chan string, 10)}, t.TempDir()
 	environ := append(serveHandler(t, &texts{}), "CHIEF_KEEP_EVENTS=1")
-	n := start(t, slices.Concat(environ, serveReadHandler(t, h, "a")), "--db", folder)
+	n := start(t, slices.Concat(environ, serveReadHandler(t, h, "a")), "--db", dir)
 	_, err := n.process(t.Context(), "7", "first")
 	require.NoError(t, err)
 	<-h.got
 	require.Contains(t, fail(t, exitFailed, nil, "readside", "forget", "--id", "a", "--address", n.addresses[0]), "from this process's configuration")
 	n.end()
 
-	n = start(t, environ, "--db", folder)
+	n = start(t, environ, "--db", dir)
 	_, err = n.process(t.Context(), "7", "second")
 	require.NoError(t, err)
 	require.Contains(t, fail(t, exitFailed, nil, "readside", "forget", "--id", "b", "--address", n.addresses[0]), `the store has ["a"]`)
@@ -38,15 +38,15 @@ func TestForgetAReadSideOfTheProgram(t *testing.T) {
 		require.Eventually(t, func() bool {
 			list, err := history.ListRevisions(t.Context(), &chiefpb.ListRevisionsRequest{EntityId: "7"})
 			return err == nil && len(list.GetRevisions()) == 1
-		}, 12*scavengeCheck, scavengeCheck/100)
+		}, 12*scavengeCheckInterval, scavengeCheckInterval/100)
 	})
 }
 
 // A scavenge is due when the log has grown by the size of the file after the last one, also for a program that was started again.
 func TestAutomaticScavenges(t *testing.T) {
 	const part = 512 << 10
-	folder, log := t.TempDir(), (&settings{logLevel: "off"}).logger(nil)
-	client, _, closeAll, err := (&serve{DB: folder}).open(t.Context(), log, nil)
+	dir, log := t.TempDir(), (&settings{logLevel: "off"}).logger(nil)
+	client, _, closeAll, err := (&serve{DB: dir}).open(t.Context(), log, nil)
 	require.NoError(t, err)
 	defer func() { require.NoError(t, closeAll()) }()
 	var largest int64
@@ -56,9 +56,9 @@ func TestAutomaticScavenges(t *testing.T) {
 		written, err := client.AppendOne(t.Context(), "a", eventstore.Any, eventstore.EventData{Type: "bytes", Data: data})
 		require.NoError(t, err)
 		require.NoError(t, client.TruncateBefore(t.Context(), "a", int64(written.Last)))
-		s := scavenger{client: client, stream: "bank~scavenges", folder: folder, leastGrowth: 2 * part, log: log}
+		s := scavenger{client: client, stream: "bank~scavenges", dir: dir, minGrowth: 2 * part, log: log}
 		require.NoError(t, s.scavengeIfDue(t.Context()))
-		file, err := os.Stat(filepath.Join(folder, "eventstore.db"))
+		file, err := os.Stat(filepath.Join(dir, "eventstore.db"))
 		require.NoError(t, err)
 		largest = max(largest, file.Size())
 	}

@@ -20,14 +20,14 @@ import (
 // environment parses environment variables. It collects the errors, so that all invalid values can be reported at once.
 // An empty variable is treated as unset.
 type environment struct {
-	values  map[string]string
-	read    map[string]bool   // the names looked up so far, used to detect variables that have no effect
-	unclear map[string]string // an error message for each variable whose value has a comment or a stray quote
-	errs    []error
+	values         map[string]string
+	read           map[string]bool   // the names looked up so far, used to detect variables that have no effect
+	syntaxProblems map[string]string // an error message for each variable whose value has a comment or a stray quote
+	errs           []error
 }
 
 func newEnvironment(environ []string) *environment {
-	e := &environment{values: make(map[string]string), read: make(map[string]bool), unclear: make(map[string]string)}
+	e := &environment{values: make(map[string]string), read: make(map[string]bool), syntaxProblems: make(map[string]string)}
 	for _, pair := range environ {
 		name, value, _ := strings.Cut(pair, "=")
 		name = strings.TrimFunc(name, invisible)
@@ -35,10 +35,10 @@ func newEnvironment(environ []string) *environment {
 			delete(e.values, name)
 		}
 
-		delete(e.unclear, name)
+		delete(e.syntaxProblems, name)
 		// Passwords are exempt from the check for comments and stray quotes, because they can contain any character.
-		if problem := unclear(value); problem != "" && !strings.HasSuffix(name, "_PASSWORD") {
-			e.unclear[name] = problem
+		if problem := syntaxProblem(value); problem != "" && !strings.HasSuffix(name, "_PASSWORD") {
+			e.syntaxProblems[name] = problem
 		}
 	}
 	return e
@@ -74,9 +74,9 @@ var (
 	outerQuote = regexp.MustCompile(`^["'\x60\p{Pi}\p{Pf}„]|["'\x60\p{Pi}\p{Pf}]$`)
 )
 
-// unclear returns an error message if value contains a comment or a stray quote, and "" otherwise. Tools such as docker
-// run --env-file pass both on as part of the value, which the user probably did not intend.
-func unclear(value string) string {
+// syntaxProblem returns an error message if value contains a comment or a stray quote, and "" otherwise. Tools such as
+// docker run --env-file pass both on as part of the value, which the user probably did not intend.
+func syntaxProblem(value string) string {
 	value = strings.TrimFunc(value, invisible)
 	switch {
 	case inQuotes.MatchString(value):
@@ -101,7 +101,7 @@ func unquoted(value string) string {
 
 // get returns the value of a variable, or fallback if it is unset, and marks the variable as read.
 func (e *environment) get(name, fallback string) string {
-	if problem := e.unclear[name]; problem != "" && !e.read[name] {
+	if problem := e.syntaxProblems[name]; problem != "" && !e.read[name] {
 		e.errs = append(e.errs, fmt.Errorf("%s %s", name, problem)) // omit the value: it may contain a password
 	}
 
@@ -114,7 +114,7 @@ func (e *environment) get(name, fallback string) string {
 
 // invalid records an error for a missing or invalid variable. allowed completes the sentence "NAME must be ...".
 func (e *environment) invalid(name, allowed string) {
-	if e.unclear[name] != "" {
+	if e.syntaxProblems[name] != "" {
 		return // get has already reported the comment or stray quote
 	}
 
@@ -156,10 +156,10 @@ func (e *environment) address(name string) string {
 	return address
 }
 
-func (e *environment) number(name string, fallback, least, most int) int {
+func (e *environment) number(name string, fallback, lowest, highest int) int {
 	n, err := strconv.Atoi(e.get(name, strconv.Itoa(fallback)))
-	if err != nil || n < least || n > most {
-		e.invalid(name, fmt.Sprintf("a number from %d to %d", least, most))
+	if err != nil || n < lowest || n > highest {
+		e.invalid(name, fmt.Sprintf("a number from %d to %d", lowest, highest))
 	}
 	return n
 }
@@ -185,7 +185,7 @@ var thousands = regexp.MustCompile(`^[1-9]\d{0,2}(\.\d{3})+\s*(ms|milli[a-z]*)?$
 
 // duration reads a duration such as "5s", "5 seconds" or "1m30s". A bare number is multiplied by unit, which should
 // match the unit that Chief of State uses for the variable.
-func (e *environment) duration(name string, fallback, unit, least, most time.Duration) time.Duration {
+func (e *environment) duration(name string, fallback, unit, lowest, highest time.Duration) time.Duration {
 	value := strings.ToLower(e.get(name, fallback.String()))
 	if thousands.MatchString(value) {
 		e.invalid(name, "a duration without a thousands separator, such as 60000 or 60s")
@@ -200,11 +200,11 @@ func (e *environment) duration(name string, fallback, unit, least, most time.Dur
 		}
 		var n float64
 		n, err = strconv.ParseFloat(parts[1], 64)
-		d = time.Duration(min(n*float64(given), float64(most)+1))
+		d = time.Duration(min(n*float64(given), float64(highest)+1))
 	}
 
-	if err != nil || d < least || d > most {
-		e.invalid(name, fmt.Sprintf("a duration from %v to %v, such as 5s (the default unit is %s)", least, most,
+	if err != nil || d < lowest || d > highest {
+		e.invalid(name, fmt.Sprintf("a duration from %v to %v, such as 5s (the default unit is %s)", lowest, highest,
 			map[time.Duration]string{time.Second: "seconds", time.Millisecond: "milliseconds"}[unit]))
 	}
 	return d
@@ -219,7 +219,7 @@ func (e *environment) choice(name, fallback string, allowed ...string) string {
 	return word
 }
 
-func (e *environment) yes(name string, fallback bool) bool {
+func (e *environment) boolean(name string, fallback bool) bool {
 	switch strings.ToLower(e.get(name, strconv.FormatBool(fallback))) {
 	case "true", "yes", "on", "1":
 		return true

@@ -29,12 +29,12 @@ func messageLimit(usual, maxState int) int { return max(usual, maxState+1<<20) }
 
 // newWriter returns a Writer that calls the write handler. It does not wait for a connection, because the write handler
 // may start later than chief.
-func newWriter(s handlerSettings, reports *telemetry) (w chief.Writer, closeAll func() error, err error) {
+func newWriter(s handlerSettings, tel *telemetry) (w chief.Writer, closeAll func() error, err error) {
 	if s.protocol == "http" {
-		w, closeAll, err = httpWriter(s, reports)
+		w, closeAll, err = httpWriter(s, tel)
 	} else {
 		var p *handlerPool
-		if p, err = dialHandler(s, lookUpWith(net.DefaultResolver), reports.handler); err == nil {
+		if p, err = dialHandler(s, lookUpWith(net.DefaultResolver), tel.handler); err == nil {
 			w, closeAll = chief.RemoteWriter(p), p.Close
 		}
 	}
@@ -48,14 +48,14 @@ func newWriter(s handlerSettings, reports *telemetry) (w chief.Writer, closeAll 
 	return w, closeAll, nil
 }
 
-func httpWriter(s handlerSettings, reports *telemetry) (chief.Writer, func() error, error) {
+func httpWriter(s handlerSettings, tel *telemetry) (chief.Writer, func() error, error) {
 	transport := newTransport()
 	base := url.URL{Scheme: "http", Host: net.JoinHostPort(s.host, strconv.Itoa(s.port))}
 	if s.tls {
 		base.Scheme = "https"
 	}
 
-	w, err := chief.HTTPWriter(base.String(), &http.Client{Transport: reports.traceCalls(transport), Timeout: s.timeout})
+	w, err := chief.HTTPWriter(base.String(), &http.Client{Transport: tel.traceCalls(transport), Timeout: s.timeout})
 	return w, func() error {
 		transport.CloseIdleConnections()
 		return nil

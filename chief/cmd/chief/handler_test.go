@@ -107,7 +107,7 @@ func TestARestartedHandlerIsFoundAgain(t *testing.T) {
 		require.Equal(t, "127.0.0.3", call())
 
 		defer r.start("127.0.0.4")()
-		time.Sleep(usualLookup + time.Second)
+		time.Sleep(lookupInterval + time.Second)
 		require.ElementsMatch(t, []string{"127.0.0.3", "127.0.0.4"}, []string{call(), call()})
 	})
 }
@@ -126,8 +126,8 @@ func TestADefaultServerAcceptsTheDefaultKeepalive(t *testing.T) {
 		})
 		return n
 	}
-	often := keepaliveSettings{enabled: true, time: 2 * time.Minute, wait: time.Minute}
-	require.EqualValues(t, 1, connections(keepaliveSettings{enabled: true, wait: time.Minute}))
+	often := keepaliveSettings{enabled: true, time: 2 * time.Minute, timeout: time.Minute}
+	require.EqualValues(t, 1, connections(keepaliveSettings{enabled: true, timeout: time.Minute}))
 	require.Greater(t, connections(often), int64(1))
 	require.EqualValues(t, 1, connections(often, grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: time.Minute, PermitWithoutStream: true})))
 }
@@ -138,7 +138,7 @@ func TestReadHandlersHaveTheKeepalive(t *testing.T) {
 		r, sides := newReplicas(), new(readSides)
 		defer r.start("127.0.0.2")()
 		handler, err := sides.connect(readSideSettings{host: "127.0.0.2", port: 1, timeout: time.Minute},
-			keepaliveSettings{enabled: true, time: time.Minute, wait: time.Minute}, &telemetry{handler: []grpc.DialOption{grpc.WithContextDialer(r.dial)}})
+			keepaliveSettings{enabled: true, time: time.Minute, timeout: time.Minute}, &telemetry{handler: []grpc.DialOption{grpc.WithContextDialer(r.dial)}})
 		require.NoError(t, err)
 		defer func() { require.NoError(t, sides.close()) }()
 		require.NoError(t, handler(t.Context(), new(chiefpb.HandleReadSideRequest)))

@@ -22,9 +22,9 @@ const (
 // services lists the service names that gRPC health checks can ask about. The empty name means the whole server.
 var services = []string{"", "chief_of_state.v1.ChiefOfStateService"}
 
-// watch pings the event store periodically and publishes the result as the gRPC health status. It runs until ctx is
-// done or stop is called.
-func watch(ctx context.Context, client *eventstore.Client, state *health.Server) (stop func()) {
+// watchHealth pings the event store periodically and publishes the result as the gRPC health status. It runs until ctx
+// is done or stop is called.
+func watchHealth(ctx context.Context, client *eventstore.Client, state *health.Server) (stop func()) {
 	ctx, cancel := context.WithCancel(ctx)
 	check := func() {
 		ctx, cancel := context.WithTimeout(ctx, pingTimeout)
@@ -59,13 +59,13 @@ func watch(ctx context.Context, client *eventstore.Client, state *health.Server)
 	}
 }
 
-// healthPages serves the liveness and readiness probes for containers, at the same paths as Chief of State.
-func healthPages(state *health.Server) http.Handler {
-	pages := http.NewServeMux()
-	pages.HandleFunc("GET /alive", func(w http.ResponseWriter, _ *http.Request) {
+// healthHandler serves the liveness and readiness probes for containers, at the same paths as Chief of State.
+func healthHandler(state *health.Server) http.Handler {
+	mux := http.NewServeMux()
+	mux.HandleFunc("GET /alive", func(w http.ResponseWriter, _ *http.Request) {
 		_, _ = io.WriteString(w, "OK\n")
 	})
-	pages.HandleFunc("GET /ready", func(w http.ResponseWriter, r *http.Request) {
+	mux.HandleFunc("GET /ready", func(w http.ResponseWriter, r *http.Request) {
 		reply, err := state.Check(r.Context(), &grpc_health_v1.HealthCheckRequest{})
 		if err != nil || reply.GetStatus() != grpc_health_v1.HealthCheckResponse_SERVING {
 			http.Error(w, "not ready", http.StatusServiceUnavailable)
@@ -73,5 +73,5 @@ func healthPages(state *health.Server) http.Handler {
 		}
 		_, _ = io.WriteString(w, "OK\n")
 	})
-	return pages
+	return mux
 }

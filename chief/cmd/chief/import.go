@@ -130,7 +130,7 @@ func (c *importCommand) Run(ctx context.Context, p process) (err error) {
 
 	var total totals
 	if c.DryRun {
-		total, err = check(ctx, log, old, 0)
+		total, err = checkJournal(ctx, log, old, 0)
 	} else {
 		total, err = c.store(ctx, log, old, service, sides)
 	}
@@ -168,7 +168,7 @@ func (c *importCommand) store(ctx context.Context, log *slog.Logger, old *journa
 
 	// Check all events before storing any. Otherwise, an unreadable last event would leave its entity in an outdated
 	// state, and chief could continue from that state.
-	if total, err = check(ctx, log, old, start); err != nil {
+	if total, err = checkJournal(ctx, log, old, start); err != nil {
 		return total, err
 	}
 
@@ -176,8 +176,8 @@ func (c *importCommand) store(ctx context.Context, log *slog.Logger, old *journa
 	if err != nil {
 		return total, err
 	}
-	if err := stored.run(ctx, total.events-total.left); len(stored.problems) > 0 {
-		return total, errors.Join(err, errors.New("nothing was stored: "+otherEventsAdvice))
+	if err := stored.run(ctx, total.events-total.remaining); len(stored.problems) > 0 {
+		return total, errors.Join(err, errors.New("nothing was stored: "+conflictAdvice))
 	} else if err != nil {
 		return total, err
 	}
@@ -192,8 +192,8 @@ func (c *importCommand) store(ctx context.Context, log *slog.Logger, old *journa
 
 	// Read the new events back, because the read sides need their log positions. This also detects a concurrent import
 	// of another journal.
-	if err := stored.run(ctx, total.left); len(stored.problems) > 0 {
-		return total, errors.Join(err, errors.New("another program stored events during the import: "+otherEventsAdvice))
+	if err := stored.run(ctx, total.remaining); len(stored.problems) > 0 {
+		return total, errors.Join(err, errors.New("another program stored events during the import: "+conflictAdvice))
 	} else if err != nil {
 		return total, err
 	}
@@ -205,19 +205,19 @@ func (c *importCommand) store(ctx context.Context, log *slog.Logger, old *journa
 type totals struct {
 	entities, events int64
 	revisions        int64 // the sum of the latest revisions of all entities
-	left             int64 // the number of events that earlier imports have not reached
+	remaining        int64 // the number of events that earlier imports have not reached
 }
 
 // maxProblems caps the number of invalid events or conflicting entities that an import reports.
 const maxProblems = 100
 
-// check verifies that the import can decode every journal event after start, and the latest state of every entity. It
-// returns the journal's totals, and an error that lists the invalid events.
-func check(ctx context.Context, log *slog.Logger, old *journal, start int64) (t totals, err error) {
+// checkJournal verifies that the import can decode every journal event after start, and the latest state of every
+// entity. It returns the journal's totals, and an error that lists the invalid events.
+func checkJournal(ctx context.Context, log *slog.Logger, old *journal, start int64) (t totals, err error) {
 	if t.events, err = old.count(ctx, 0); err != nil {
 		return t, err
 	}
-	if t.left, err = old.count(ctx, start); err != nil {
+	if t.remaining, err = old.count(ctx, start); err != nil {
 		return t, err
 	}
 
@@ -229,7 +229,7 @@ func check(ctx context.Context, log *slog.Logger, old *journal, start int64) (t 
 		}
 	}
 
-	for r, err := range progress(ctx, log, "check events", t.left, old.events(ctx, start)) {
+	for r, err := range logProgress(ctx, log, "check events", t.remaining, old.events(ctx, start)) {
 		if err != nil {
 			return t, err
 		}
@@ -258,8 +258,8 @@ func check(ctx context.Context, log *slog.Logger, old *journal, start int64) (t 
 	return t, nil
 }
 
-// progress wraps rows so that iterating over them logs how many are done, at the start and then every few seconds.
-func progress[T any](ctx context.Context, log *slog.Logger, step string, total int64, rows iter.Seq2[T, error]) iter.Seq2[T, error] {
+// logProgress wraps rows so that iterating over them logs how many are done, at the start and then every few seconds.
+func logProgress[T any](ctx context.Context, log *slog.Logger, step string, total int64, rows iter.Seq2[T, error]) iter.Seq2[T, error] {
 	return func(yield func(T, error) bool) {
 		done, next := 0, time.Now()
 		report := func() {

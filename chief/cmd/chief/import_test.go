@@ -159,7 +159,7 @@ func TestImport(t *testing.T) {
 		"new events":      testEventsDuringTheImport,
 		"damaged events":  testDamagedEvents,
 		"other events":    testOtherEvents,
-		"into a folder":   testImportIntoAFolder,
+		"into a folder":   testImportIntoADirectory,
 		"large events":    testLargeEvents,
 		"other databases": testOtherDatabases,
 
@@ -513,7 +513,7 @@ func testOtherEvents(t *testing.T, pg *postgres.Server) {
 	}
 }
 
-func testImportIntoAFolder(t *testing.T, pg *postgres.Server) {
+func testImportIntoADirectory(t *testing.T, pg *postgres.Server) {
 	j, db := newJournal(t, pg), t.TempDir()
 	j.event("7", 1)
 	code, _, log := runImport(t.Context(), nil, "--journal", j.url, "--db", db)
@@ -573,7 +573,7 @@ func testOtherDatabases(t *testing.T, pg *postgres.Server) {
 	}
 }
 
-func TestImportNeedsAPlaceForTheEvents(t *testing.T) {
+func TestImportNeedsAStore(t *testing.T) {
 	require.Contains(t, fail(t, exitUsage, nil, "import"), "choose a store with --connect or --db, or use --dry-run")
 	require.Equal(t, "chief: COS_DB_PORT must be a number from 1 to 65535, got \"x\"\n", fail(t, exitFailed, []string{"COS_DB_PORT=x"}, "import", "--dry-run"))
 }

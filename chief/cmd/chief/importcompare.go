@@ -28,12 +28,12 @@ type comparison struct {
 	end      eventstore.Checkpoint // the position in $all after the last compared event
 	newer    int64                 // the number of events that chief has stored beyond the end of the journal
 
-	refused  map[string]bool // the entities whose mismatch has already been reported
-	problems []error
+	mismatched map[string]bool // the entities whose mismatch has already been reported
+	problems   []error
 }
 
 func newComparison(ctx context.Context, log *slog.Logger, i *importer, sides *sideImport) (*comparison, error) {
-	c := &comparison{importer: i, sides: sides, log: log, refused: make(map[string]bool)}
+	c := &comparison{importer: i, sides: sides, log: log, mismatched: make(map[string]bool)}
 	_, err := i.client.ReadPage(ctx, eventstore.AllStreams, eventstore.Start, 1, eventstore.RawLinks(), eventstore.RequireLeader(true))
 	if c.byStream = errors.Is(err, eventstore.ErrAccessDenied); !c.byStream {
 		return c, err
@@ -51,7 +51,7 @@ func newComparison(ctx context.Context, log *slog.Logger, i *importer, sides *si
 func (c *comparison) run(ctx context.Context, total int64) error {
 	var page []eventstore.ResolvedEvent
 	size := 0
-	for e, err := range progress(ctx, c.log, "compare events", total, c.stored(ctx)) {
+	for e, err := range logProgress(ctx, c.log, "compare events", total, c.stored(ctx)) {
 		if err != nil {
 			return fmt.Errorf("read the stored events: %w", err)
 		}
@@ -130,7 +130,7 @@ func (c *comparison) compare(e *eventstore.Event, old *counterpart) {
 		c.sides.add(old.id, c.end, old.ordering, old.tags)
 	}
 
-	if c.refused[old.id] || len(c.problems) == maxProblems || slices.Contains(c.journal.skip, old.id) {
+	if c.mismatched[old.id] || len(c.problems) == maxProblems || slices.Contains(c.journal.skip, old.id) {
 		return
 	}
 
@@ -148,19 +148,19 @@ func (c *comparison) compare(e *eventstore.Event, old *counterpart) {
 		reason = fmt.Sprintf("revision %d differs", old.revision)
 	}
 	if reason != "" {
-		c.refused[old.id] = true
-		c.problems = append(c.problems, fmt.Errorf("%s: %s", otherEvents(e.Stream), reason))
+		c.mismatched[old.id] = true
+		c.problems = append(c.problems, fmt.Errorf("%s: %s", conflictMessage(e.Stream), reason))
 	}
 }
 
-// otherEvents returns the start of the error message for a stream that conflicts with the journal. The message mentions
-// deletion because a deleted stream's events stay in $all until a scavenge.
-func otherEvents(stream string) string {
+// conflictMessage returns the start of the error message for a stream that conflicts with the journal. The message
+// mentions deletion because a deleted stream's events stay in $all until a scavenge.
+func conflictMessage(stream string) string {
 	return fmt.Sprintf("the stream %q has events that differ from the journal, or had them before it was deleted", stream)
 }
 
-// otherEventsAdvice tells the user what to do when the stored events conflict with the journal.
-const otherEventsAdvice = "use a separate server or COS_SERVICE_NAME for each application and trial run, or exclude entities with --skip ID"
+// conflictAdvice tells the user what to do when the stored events conflict with the journal.
+const conflictAdvice = "use a separate server or COS_SERVICE_NAME for each application and trial run, or exclude entities with --skip ID"
 
 // counterpart holds the journal's data for one revision of an entity, for comparison with the stored event.
 type counterpart struct {

@@ -65,7 +65,7 @@ func testOtherJournals(t *testing.T, pg *postgres.Server) {
 		code, out, log := runImport(t.Context(), []string{"LOG_LEVEL=off"}, "--journal", j.url, "--connect", srv.URL())
 		require.Equal(t, exitFailed, code, c.want)
 		require.Empty(t, out)
-		require.Equal(t, "chief: "+otherEvents("chiefofstate-"+c.id)+": "+c.want+"\nchief: nothing was stored: "+otherEventsAdvice+"\n", log)
+		require.Equal(t, "chief: "+conflictMessage("chiefofstate-"+c.id)+": "+c.want+"\nchief: nothing was stored: "+conflictAdvice+"\n", log)
 		require.Equal(t, all, stored(t, srv))
 	}
 	j.to(srv, "--skip", "ann")

@@ -28,16 +28,16 @@ type sideImport struct {
 
 type importedSide struct {
 	*oldSide
-	shards  []readside.ImportedShard
-	waiting []bool // per shard: true once an unhandled event was found and the checkpoint set before it
-	again   int64  // the number of already handled events that chief will deliver again
-	kept    bool   // true if chief already had progress for this read side, so the import left it unchanged
+	shards       []readside.ImportedShard
+	hasUnhandled []bool // per shard: true once an unhandled event was found and the checkpoint set before it
+	redelivered  int64  // the number of already handled events that chief will deliver again
+	kept         bool   // true if chief already had progress for this read side, so the import left it unchanged
 }
 
 func newSideImport(old []*oldSide, shards int) *sideImport {
 	s := &sideImport{shards: shards, tags: make(map[string]bool)}
 	for _, side := range old {
-		s.sides = append(s.sides, &importedSide{oldSide: side, shards: make([]readside.ImportedShard, shards), waiting: make([]bool, shards)})
+		s.sides = append(s.sides, &importedSide{oldSide: side, shards: make([]readside.ImportedShard, shards), hasUnhandled: make([]bool, shards)})
 	}
 	return s
 }
@@ -56,10 +56,10 @@ func (s *sideImport) add(entity string, before eventstore.Checkpoint, ordering i
 			side.shards[number].Paused = true
 		}
 		switch handled := side.hasHandled(ordering, tags); {
-		case handled && side.waiting[number]:
-			side.again++
-		case !handled && !side.waiting[number]:
-			side.waiting[number], side.shards[number].From = true, before
+		case handled && side.hasUnhandled[number]:
+			side.redelivered++
+		case !handled && !side.hasUnhandled[number]:
+			side.hasUnhandled[number], side.shards[number].From = true, before
 		}
 	}
 }
@@ -80,7 +80,7 @@ func (s *sideImport) store(ctx context.Context, client *eventstore.Client, servi
 		for number := range side.shards {
 			shard := &side.shards[number]
 			shard.Paused = shard.Paused || isPaused || !s.resharded && side.paused[strconv.Itoa(number)]
-			if !side.waiting[number] {
+			if !side.hasUnhandled[number] {
 				shard.From = end
 			}
 		}
@@ -120,7 +120,7 @@ func (s *sideImport) print(out io.Writer, configured []readSideSettings, isStore
 			} else if len(paused) == 0 {
 				paused = []string{"none"}
 			}
-			fmt.Fprintf(&b, ", handled events to be redelivered: %d, paused shards: %s", side.again, strings.Join(paused, " "))
+			fmt.Fprintf(&b, ", handled events to be redelivered: %d, paused shards: %s", side.redelivered, strings.Join(paused, " "))
 		}
 		b.WriteString("\n")
 	}

@@ -24,9 +24,9 @@ type journal struct {
 // oldestSchema is the oldest version of Chief of State's database schema that the import supports.
 const oldestSchema = 5
 
-// updateTables tells the user how to upgrade an old schema. It names version 0.8.2 because later versions of Chief of
+// upgradeAdvice tells the user how to upgrade an old schema. It names version 0.8.2 because later versions of Chief of
 // State cannot perform that upgrade.
-const updateTables = "make a backup and start version 0.8.2 of namely/chief-of-state once, which upgrades the schema"
+const upgradeAdvice = "make a backup and start version 0.8.2 of namely/chief-of-state once, which upgrades the schema"
 
 func openJournal(ctx context.Context, config *pgx.ConnConfig, skip []string) (j *journal, err error) {
 	// Select the schema after connecting, because poolers such as PgBouncer reject search_path as a startup parameter.
@@ -63,7 +63,7 @@ func openJournal(ctx context.Context, config *pgx.ConnConfig, skip []string) (j 
 
 	found, err := j.hasTable(ctx, "cos_migrations")
 	if err == nil && !found {
-		err = errors.New("the table cos_migrations is missing: check the database and the schema. If they are right, " + updateTables)
+		err = errors.New("the table cos_migrations is missing: check the database and the schema. If they are right, " + upgradeAdvice)
 	}
 	var version int
 	if err == nil {
@@ -73,7 +73,7 @@ func openJournal(ctx context.Context, config *pgx.ConnConfig, skip []string) (j 
 		return nil, fmt.Errorf("find the tables of Chief of State in the database %q, schema %q: %w", config.Database, schema, err)
 	}
 	if version < oldestSchema {
-		return nil, fmt.Errorf("the schema has version %d, but the import needs %d or later: %s", version, oldestSchema, updateTables)
+		return nil, fmt.Errorf("the schema has version %d, but the import needs %d or later: %s", version, oldestSchema, upgradeAdvice)
 	}
 	return j, nil
 }
@@ -230,19 +230,19 @@ func (j *journal) largeEntities(ctx context.Context, limit int, found func(id st
 
 // lastImported returns the journal position up to which an earlier import has stored the events. It uses binary search,
 // so it assumes that all events before an imported event were imported too.
-func (j *journal) lastImported(ctx context.Context, imported func(context.Context, row) (bool, error)) (place int64, err error) {
+func (j *journal) lastImported(ctx context.Context, imported func(context.Context, row) (bool, error)) (position int64, err error) {
 	var end int64
 	if err := j.tx.QueryRow(ctx, `SELECT coalesce(max(ordering), 0) FROM event_journal`).Scan(&end); err != nil {
 		return 0, err
 	}
 
-	for place < end {
-		middle, r := place+(end-place+1)/2, row{}
+	for position < end {
+		middle, r := position+(end-position+1)/2, row{}
 		err := j.tx.QueryRow(ctx, `SELECT ordering, persistence_id, sequence_number FROM event_journal
 			WHERE NOT deleted AND persistence_id <> ALL ($1) AND ordering > $2 AND ordering <= $3 ORDER BY ordering DESC LIMIT 1`,
-			j.skip, place, middle).Scan(&r.ordering, &r.id, &r.revision)
+			j.skip, position, middle).Scan(&r.ordering, &r.id, &r.revision)
 		if errors.Is(err, pgx.ErrNoRows) {
-			place = middle
+			position = middle
 			continue
 		}
 		if err != nil {
@@ -254,10 +254,10 @@ func (j *journal) lastImported(ctx context.Context, imported func(context.Contex
 			return 0, err
 		}
 		if found {
-			place = middle
+			position = middle
 		} else {
 			end = r.ordering - 1
 		}
 	}
-	return place, nil
+	return position, nil
 }

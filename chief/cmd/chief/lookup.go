@@ -10,12 +10,12 @@ import (
 	"google.golang.org/grpc/resolver"
 )
 
-// These intervals control how often a handler's host name is resolved. quickLookup applies after a failed connection or
-// lookup. Otherwise usualLookup applies, to discover new replicas. gRPC's own resolver is unsuitable: it resolves again
-// only after a failure, and waits 30 to 120 s.
+// These intervals control how often a handler's host name is resolved. lookupRetryInterval applies after a failed
+// connection or lookup. Otherwise lookupInterval applies, to discover new replicas. gRPC's own resolver is unsuitable:
+// it resolves again only after a failure, and waits 30 to 120 s.
 const (
-	quickLookup = time.Second
-	usualLookup = 10 * time.Second
+	lookupRetryInterval = time.Second
+	lookupInterval      = 10 * time.Second
 )
 
 // lookupHost is a function that resolves a host name to IP addresses. It implements gRPC's resolver.Builder.
@@ -55,8 +55,8 @@ func (lookup lookupHost) Build(target resolver.Target, conn resolver.ClientConn,
 				_ = conn.UpdateState(state) // fails only if the address list is empty
 			}
 
-			pause(ctx, quickLookup, nil)
-			pause(ctx, usualLookup-quickLookup, r.failed)
+			sleep(ctx, lookupRetryInterval, nil)
+			sleep(ctx, lookupInterval-lookupRetryInterval, r.failed)
 		}
 	})
 	return r, nil
@@ -70,8 +70,8 @@ func (lookup lookupHost) state(ctx context.Context, host, port string) (state re
 	return state, err
 }
 
-// pause sleeps for d. It returns early if ctx is done or it receives from wake.
-func pause(ctx context.Context, d time.Duration, wake <-chan struct{}) {
+// sleep waits for d. It returns early if ctx is done or it receives from wake.
+func sleep(ctx context.Context, d time.Duration, wake <-chan struct{}) {
 	select {
 	case <-ctx.Done():
 	case <-wake:

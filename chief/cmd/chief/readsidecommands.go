@@ -105,12 +105,12 @@ type readSideOffset struct{ chosenShards }
 func (o *readSideOffset) Run(ctx context.Context, p process, c *readSideCommands) error {
 	var response chiefpb.GetLatestOffsetResponse
 	if len(o.Shard) == 0 {
-		if err := c.call(ctx, manager+"GetLatestOffset", &chiefpb.GetLatestOffsetRequest{ReadSideId: o.ID.value()}, &response); err != nil {
+		if err := c.call(ctx, managerPrefix+"GetLatestOffset", &chiefpb.GetLatestOffsetRequest{ReadSideId: o.ID.value()}, &response); err != nil {
 			return err
 		}
 	} else {
 		var one chiefpb.GetLatestOffsetByShardResponse
-		if err := c.call(ctx, manager+"GetLatestOffsetByShard", &chiefpb.GetLatestOffsetByShardRequest{
+		if err := c.call(ctx, managerPrefix+"GetLatestOffsetByShard", &chiefpb.GetLatestOffsetByShardRequest{
 			ReadSideId: o.ID.value(), ClusterShardNumber: o.Shard[0],
 		}, &one); err != nil {
 			return err
@@ -131,13 +131,13 @@ func (o *readSideOffset) Run(ctx context.Context, p process, c *readSideCommands
 // changeReadSide implements the pause, resume, restart and skip subcommands, which differ only in the method they call.
 type changeReadSide struct{ chosenShards }
 
-// changes maps each subcommand to its gRPC method. The variant for a single shard has the suffix ByShard.
-var changes = map[string]string{"pause": "PauseReadSide", "resume": "ResumeReadSide", "restart": "RestartReadSide", "skip": "SkipOffset"}
+// changeMethods maps each subcommand to its gRPC method. The variant for a single shard has the suffix ByShard.
+var changeMethods = map[string]string{"pause": "PauseReadSide", "resume": "ResumeReadSide", "restart": "RestartReadSide", "skip": "SkipOffset"}
 
 // Run sends the pause, resume, restart or skip request for the selected shards.
 func (r *changeReadSide) Run(ctx context.Context, p process, c *readSideCommands, line *kong.Context) error {
 	command := line.Selected().Name
-	method, request := manager+changes[command], proto.Message(&chiefpb.ReadSideRequest{ReadSideId: r.ID.value()})
+	method, request := managerPrefix+changeMethods[command], proto.Message(&chiefpb.ReadSideRequest{ReadSideId: r.ID.value()})
 	if len(r.Shard) > 0 {
 		method, request = method+"ByShard", &chiefpb.ReadSideByShardRequest{ReadSideId: r.ID.value(), ClusterShardNumber: r.Shard[0]}
 	}
@@ -228,9 +228,9 @@ func (r *replaySkipped) Run(ctx context.Context, p process, c *readSideCommands)
 	}), err)
 }
 
-// manager is the method prefix of Chief of State's gRPC service for managing read sides. We call its methods by name,
-// because its generated client is meant only for tests.
-const manager = "/chief_of_state.v1.ReadSideManagerService/"
+// managerPrefix is the method prefix of Chief of State's gRPC service for managing read sides. We call its methods by
+// name, because its generated client is meant only for tests.
+const managerPrefix = "/chief_of_state.v1.ReadSideManagerService/"
 
 // callTimeout is the time limit for a request from chief readside. Replaying skipped events is exempt, because it can
 // take arbitrarily long.
@@ -244,8 +244,8 @@ func (c *readSideCommands) call(ctx context.Context, method string, request, res
 		limited = ctx
 	}
 
-	const missing = "Start chief serve with COS_READ_SIDE_ENABLED=true, and if it has CHIEF_MANAGER_ADDRESS, pass that address with --address"
-	return c.use(ctx, missing, func(conn *grpc.ClientConn) error { return conn.Invoke(limited, method, request, response) })
+	const unimplementedAdvice = "Start chief serve with COS_READ_SIDE_ENABLED=true, and if it has CHIEF_MANAGER_ADDRESS, pass that address with --address"
+	return c.withConn(ctx, unimplementedAdvice, func(conn *grpc.ClientConn) error { return conn.Invoke(limited, method, request, response) })
 }
 
 // print writes response as JSON if --json is set, and otherwise writes rows as a table whose first row is the header.

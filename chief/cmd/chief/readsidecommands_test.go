@@ -227,15 +227,15 @@ func TestChangeReadSides(t *testing.T) {
 func TestACommandTakesOneReadSideAndOneShard(t *testing.T) {
 	f := &fakeManager{}
 	address := f.serve(t)
-	refused := map[string]string{
+	rejected := map[string]string{
 		"pause --id a --shard 1 --shard 2": "--shard: given more than once: run the command once for each shard",
 		"pause --id a --shard 1,2":         `"1,2"`,
 		"pause --id a --shard=":            "--shard: ", // it must not mean all shards
 	}
 	for command := range strings.FieldsSeq("list offset pause resume skip restart to-end skipped replay forget") {
-		refused[command+" --id a --id b"] = "--id: given more than once: run the command once for each read side"
+		rejected[command+" --id a --id b"] = "--id: given more than once: run the command once for each read side"
 	}
-	for command, want := range refused {
+	for command, want := range rejected {
 		code, _, stderr := runReadside(t, address, command)
 		require.Equal(t, exitUsage, code, command)
 		require.Contains(t, stderr, want)

@@ -24,10 +24,10 @@ const maxFile = 1 << 20
 // readFiles loads the read sides from the configuration file at path. If path is a directory, it loads the files in it
 // recursively.
 func (s *readSidesSettings) readFiles(e *environment, path string) (found []foundReadSide) {
-	files := folderFiles{paths: []string{path}}
+	files := dirFiles{paths: []string{path}}
 	info, err := os.Stat(path)
 	if err == nil && info.IsDir() {
-		files = folderFiles{seen: make(map[string]bool)}
+		files = dirFiles{seen: make(map[string]bool)}
 		err = files.add(path)
 	}
 	if err != nil {
@@ -39,7 +39,7 @@ func (s *readSidesSettings) readFiles(e *environment, path string) (found []foun
 	for _, file := range files.paths {
 		data, err := readLimited(file)
 		// A directory may contain unrelated files, such as a README, or backup copies. Skip those with a warning.
-		if file != path && !isYAML(file) && (isCopy(file) || !errors.Is(err, fs.ErrPermission) && !namesReadSide(data)) {
+		if file != path && !isYAML(file) && (isBackupCopy(file) || !errors.Is(err, fs.ErrPermission) && !namesReadSide(data)) {
 			skipped = append(skipped, file)
 			continue
 		}
@@ -57,7 +57,7 @@ func (s *readSidesSettings) readFiles(e *environment, path string) (found []foun
 	}
 
 	if n := len(skipped); n > 0 {
-		s.notes = append(s.notes, func(ctx context.Context, log *slog.Logger) {
+		s.deferredLogs = append(s.deferredLogs, func(ctx context.Context, log *slog.Logger) {
 			log.LogAttrs(ctx, slog.LevelWarn, "ignoring files that have no readSideId or are backup copies",
 				slog.Any("files", skipped[:min(n, 10)]), slog.Int("number", n))
 		})
@@ -73,18 +73,18 @@ var idKey = regexp.MustCompile(`(?i)read[_-]?side[_-]?id["']?\s*:`)
 // bytes are ignored, so that UTF-16 files match too.
 func namesReadSide(data []byte) bool { return idKey.Match(bytes.ReplaceAll(data, []byte{0}, nil)) }
 
-// isCopy reports whether a file name looks like a backup copy, such as sides.yaml~ or sides.yaml.bak.
-var isCopy = regexp.MustCompile(`(?i)(~|\.ya?ml\.(bak|old|orig))$`).MatchString
+// isBackupCopy reports whether a file name looks like a backup copy, such as sides.yaml~ or sides.yaml.bak.
+var isBackupCopy = regexp.MustCompile(`(?i)(~|\.ya?ml\.(bak|old|orig))$`).MatchString
 
-// folderFiles collects the paths of the files in a directory tree.
-type folderFiles struct {
+// dirFiles collects the paths of the files in a directory tree.
+type dirFiles struct {
 	paths []string
 	seen  map[string]bool // the files and directories already visited, keyed by path with symlinks resolved
 }
 
 // add collects the file at path, or all files below it if it is a directory. It follows symlinks, because Kubernetes
 // mounts the files of a ConfigMap as symlinks. A file with several symlinks to it is collected only once.
-func (f *folderFiles) add(path string) error {
+func (f *dirFiles) add(path string) error {
 	info, err := os.Stat(path)
 	if err != nil {
 		return err
@@ -126,7 +126,7 @@ func (s *readSidesSettings) readDocuments(path string, data []byte) (found []fou
 		if err := documents.Load(&document); errors.Is(err, io.EOF) {
 			return found, errs
 		} else if err != nil {
-			return found, append(errs, fmt.Errorf("%s%w", path, readable(err)))
+			return found, append(errs, fmt.Errorf("%s%w", path, formatYAMLError(err)))
 		}
 
 		for _, content := range document.Content { // a document has a single root node
@@ -155,9 +155,9 @@ func readLimited(path string) ([]byte, error) {
 	return data, err
 }
 
-// readable rewords a YAML parser error for the user. The result is meant to follow the file name directly, so it starts
-// with a colon or a comma.
-func readable(err error) error {
+// formatYAMLError rewords a YAML parser error for the user. The result is meant to follow the file name directly, so it
+// starts with a colon or a comma.
+func formatYAMLError(err error) error {
 	var invalid *yaml.LoadError
 	switch {
 	case !errors.As(err, &invalid):
@@ -170,9 +170,9 @@ func readable(err error) error {
 
 // readDocument parses the settings of one read side from a YAML document. Keys are matched ignoring case, "_" and "-".
 func (s *readSidesSettings) readDocument(path string, document *yaml.Node) (f foundReadSide, errs []error) {
-	place := fmt.Sprintf("%s, line %d", path, document.Line)
+	location := fmt.Sprintf("%s, line %d", path, document.Line)
 	if document.Kind != yaml.MappingNode {
-		return f, []error{fmt.Errorf("%s: a read side must have lines such as %q, and a line %q before the next read side", place, "host: localhost", "---")}
+		return f, []error{fmt.Errorf("%s: a read side must have lines such as %q, and a line %q before the next read side", location, "host: localhost", "---")}
 	}
 
 	var unknown, pairs []string
@@ -203,11 +203,11 @@ func (s *readSidesSettings) readDocument(path string, document *yaml.Node) (f fo
 		e.invalid("readSideId", allowedIDs)
 	}
 	f = e.readSide(id, func(setting string) string { return readSideKeys[setting] })
-	f.place = place
+	f.location = location
 	errs = append(errs, e.errs...)
 
 	if len(unknown) > 0 {
-		s.notes = append(s.notes, func(ctx context.Context, log *slog.Logger) {
+		s.deferredLogs = append(s.deferredLogs, func(ctx context.Context, log *slog.Logger) {
 			log.LogAttrs(ctx, slog.LevelWarn, "ignoring unknown read side settings",
 				slog.String("file", path), slog.String("read_side", id), slog.Any("settings", unknown))
 		})
@@ -218,7 +218,7 @@ func (s *readSidesSettings) readDocument(path string, document *yaml.Node) (f fo
 	}
 
 	for i, err := range errs {
-		errs[i] = fmt.Errorf("%s: read side %q: %w", place, id, err)
+		errs[i] = fmt.Errorf("%s: read side %q: %w", location, id, err)
 	}
 	return f, errs
 }

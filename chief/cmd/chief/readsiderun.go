@@ -30,7 +30,7 @@ var readSidePolicies = map[string]readside.Policy{
 // enabled, because compaction needs the "readside forget" command.
 //
 // ownsServer is true if the event store is embedded, so that no other process can reach it.
-func newReadSides(client *eventstore.Client, ownsServer bool, cfg *settings, reports *telemetry) (*readSides, error) {
+func newReadSides(client *eventstore.Client, ownsServer bool, cfg *settings, tel *telemetry) (*readSides, error) {
 	isEmpty := len(cfg.readSides.sides) == 0
 	if isEmpty && cfg.keepEvents == 0 {
 		return nil, nil //nolint:nilnil // nil means that there is nothing to run or manage
@@ -39,7 +39,7 @@ func newReadSides(client *eventstore.Client, ownsServer bool, cfg *settings, rep
 	r := &readSides{isEmpty: isEmpty}
 	sides := make([]readside.Side, len(cfg.readSides.sides))
 	for i, s := range cfg.readSides.sides {
-		handler, err := r.connect(s, cfg.handler.keepalive, reports)
+		handler, err := r.connect(s, cfg.handler.keepalive, tel)
 		if err != nil {
 			return nil, errors.Join(fmt.Errorf("read side %q: %w", s.id, err), r.close())
 		}
@@ -60,10 +60,10 @@ func newReadSides(client *eventstore.Client, ownsServer bool, cfg *settings, rep
 }
 
 // connect returns a function that calls the read handler over gRPC or HTTP. It does not wait for a connection.
-func (r *readSides) connect(s readSideSettings, pings keepaliveSettings, reports *telemetry) (readside.Handler, error) {
+func (r *readSides) connect(s readSideSettings, pings keepaliveSettings, tel *telemetry) (readside.Handler, error) {
 	if s.protocol != "http" {
 		handler := handlerSettings{host: s.host, port: s.port, tls: s.tls, connections: 1, timeout: s.timeout, keepalive: pings}
-		p, err := dialHandler(handler, lookUpWith(net.DefaultResolver), reports.handler)
+		p, err := dialHandler(handler, lookUpWith(net.DefaultResolver), tel.handler)
 		if err != nil {
 			return nil, err
 		}
@@ -77,7 +77,7 @@ func (r *readSides) connect(s readSideSettings, pings keepaliveSettings, reports
 	}
 	transport := newTransport()
 	r.closers = append(r.closers, func() error { transport.CloseIdleConnections(); return nil })
-	return chief.HTTPReader(base.String(), &http.Client{Transport: reports.traceCalls(transport)})
+	return chief.HTTPReader(base.String(), &http.Client{Transport: tel.traceCalls(transport)})
 }
 
 // start runs the read sides in the background until stop is called. If they fail earlier, the error is sent to failed.

@@ -97,15 +97,15 @@ func serveReadHandler(t *testing.T, h readHandler, id string) []string {
 }
 
 // The killed process has the leases of all shards. The next one never counts it as alive, so it has nothing to wait for.
-func TestAFolderIsTakenOverAtOnceAfterAKill(t *testing.T) {
-	h, folder := readHandler{got: make(chan string, 10)}, t.TempDir()
+func TestADirectoryIsTakenOverAtOnceAfterAKill(t *testing.T) {
+	h, dir := readHandler{got: make(chan string, 10)}, t.TempDir()
 	environ := slices.Concat(serveHandler(t, &texts{}), serveReadHandler(t, h, "a"),
 		[]string{"COS_ADDRESS=127.0.0.1", "COS_PORT=0", "COS_COMMAND_HANDLER_TIMEOUT=60", "COS_NUM_SHARDS=2"})
 	for _, pair := range environ {
 		name, value, _ := strings.Cut(pair, "=")
 		t.Setenv(name, value)
 	}
-	killed := kills.Start(t, t.Context(), programVariable+"=1", "serve", "--db", folder, "--health", "off")
+	killed := kills.Start(t, t.Context(), programVariable+"=1", "serve", "--db", dir, "--health", "off")
 	require.True(t, killed.Lines.Scan())
 	first := &node{t: t, ChiefOfStateServiceClient: cospb.NewChiefOfStateServiceClient(dial(t, killed.Lines.Text(), insecure.NewCredentials()))}
 	for _, id := range []string{"7", "8"} { // one in each shard
@@ -116,7 +116,7 @@ func TestAFolderIsTakenOverAtOnceAfterAKill(t *testing.T) {
 	killed.Kill()
 	require.Error(t, killed.Wait())
 
-	n := start(t, environ, "--db", folder)
+	n := start(t, environ, "--db", dir)
 	for _, id := range []string{"7", "8"} {
 		_, err := n.process(t.Context(), id, "after")
 		require.NoError(t, err)

@@ -15,11 +15,11 @@ import (
 
 // readSidesSettings is the configuration of all read sides. The zero value means that there are none.
 type readSidesSettings struct {
-	sides      []readSideSettings // the enabled read sides, sorted by ID
-	shards     int
-	useBreaker bool
-	breaker    chief.BreakerConfig // configures a separate circuit breaker for each read side
-	notes      []note              // messages to log once the logger exists
+	sides        []readSideSettings // the enabled read sides, sorted by ID
+	shards       int
+	useBreaker   bool
+	breaker      chief.BreakerConfig // configures a separate circuit breaker for each read side
+	deferredLogs []deferredLog       // messages to log once the logger exists
 }
 
 // readSideSettings is the configuration of one read side and of the connection to its handler.
@@ -31,18 +31,18 @@ type readSideSettings struct {
 	policy             string        // the failure policy: "STOP", "SKIP", "REPLAY_STOP", "REPLAY_SKIP", or "" to retry
 }
 
-// note is a log message about the configuration, saved for later. The logger is itself configurable, so it does not
-// exist until all settings have been read.
-type note func(ctx context.Context, log *slog.Logger)
+// deferredLog is a log message about the configuration, saved for later. The logger is itself configurable, so it does
+// not exist until all settings have been read.
+type deferredLog func(ctx context.Context, log *slog.Logger)
 
 // readReadSides reads the configuration of all read sides, from files or from variables. Errors are recorded in e.
 func readReadSides(e *environment) (s readSidesSettings) {
-	if !e.yes("COS_READ_SIDE_ENABLED", false) {
+	if !e.boolean("COS_READ_SIDE_ENABLED", false) {
 		return s
 	}
 
 	s.shards = e.number("COS_NUM_SHARDS", 16, 1, 10000)
-	if s.useBreaker = e.yes("COS_READ_SIDE_BREAKER_ENABLED", false); s.useBreaker {
+	if s.useBreaker = e.boolean("COS_READ_SIDE_BREAKER_ENABLED", false); s.useBreaker {
 		s.breaker = chief.BreakerConfig{
 			Failures:    e.number("COS_READ_SIDE_BREAKER_MAX_FAILURES", 5, 1, 100),
 			CallTimeout: e.duration("COS_READ_SIDE_BREAKER_CALL_TIMEOUT", 10*time.Second, time.Millisecond, time.Millisecond, 5*time.Minute),
@@ -57,22 +57,22 @@ func readReadSides(e *environment) (s readSidesSettings) {
 		found = readVariables(e)
 	}
 	if len(found) == 0 && len(e.errs) == 0 {
-		s.notes = append(s.notes, func(ctx context.Context, log *slog.Logger) {
+		s.deferredLogs = append(s.deferredLogs, func(ctx context.Context, log *slog.Logger) {
 			log.LogAttrs(ctx, slog.LevelWarn, "read sides are enabled, but none is configured: set COS_READ_SIDE_CONFIG to a YAML file or a directory of them")
 		})
 	}
 
-	places := make(map[string]string)
+	locations := make(map[string]string)
 	for _, f := range found {
-		switch first, again := places[f.id]; {
+		switch first, isDuplicate := locations[f.id]; {
 		case !f.enabled:
-			s.notes = append(s.notes, func(ctx context.Context, log *slog.Logger) {
+			s.deferredLogs = append(s.deferredLogs, func(ctx context.Context, log *slog.Logger) {
 				log.LogAttrs(ctx, slog.LevelInfo, "read side is disabled", slog.String("read_side", f.id))
 			})
-		case again:
-			e.errs = append(e.errs, fmt.Errorf("two read sides have the ID %q, in %s and in %s: rename one of them", f.id, first, f.place))
+		case isDuplicate:
+			e.errs = append(e.errs, fmt.Errorf("two read sides have the ID %q, in %s and in %s: rename one of them", f.id, first, f.location))
 		default:
-			places[f.id] = f.place
+			locations[f.id] = f.location
 			s.sides = append(s.sides, f.readSideSettings)
 		}
 	}
@@ -84,8 +84,8 @@ func readReadSides(e *environment) (s readSidesSettings) {
 // foundReadSide is a read side as parsed from the configuration, before the disabled ones are filtered out.
 type foundReadSide struct {
 	readSideSettings
-	enabled bool
-	place   string // file and line, for reporting duplicate IDs; empty for variables, which cannot repeat an ID
+	enabled  bool
+	location string // file and line, for reporting duplicate IDs; empty for variables, which cannot repeat an ID
 }
 
 // readSideKeys maps the name of each read side setting in environment variables to its key in YAML files.
@@ -102,14 +102,14 @@ func (e *environment) readSide(id string, name func(setting string) string) (f f
 		protocol:  e.choice(name("PROTOCOL"), "grpc", "grpc", "http"),
 		host:      e.host(name("HOST"), ""),
 		port:      e.number(name("PORT"), 0, 1, 65535),
-		tls:       e.yes(name("USE_TLS"), false),
+		tls:       e.boolean(name("USE_TLS"), false),
 		timeout:   e.duration(name("TIMEOUT"), 30*time.Second, time.Millisecond, time.Millisecond, year),
-		autoStart: e.yes(name("AUTO_START"), true),
+		autoStart: e.boolean(name("AUTO_START"), true),
 	}
 	if e.get(name("FAILURE_POLICY"), "") != "" {
 		f.policy = strings.ToUpper(e.choice(name("FAILURE_POLICY"), "", "stop", "skip", "replay_stop", "replay_skip"))
 	}
-	f.enabled = e.yes(name("ENABLED"), true)
+	f.enabled = e.boolean(name("ENABLED"), true)
 	return f
 }
 

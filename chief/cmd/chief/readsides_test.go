@@ -25,7 +25,7 @@ func readSidesOf(t *testing.T, environ ...string) (readSidesSettings, string, er
 	e := newEnvironment(append(environ, "COS_READ_SIDE_ENABLED=true"))
 	s := readReadSides(e)
 	var log bytes.Buffer
-	for _, write := range s.notes {
+	for _, write := range s.deferredLogs {
 		write(t.Context(), slog.New(slog.NewTextHandler(&log, nil)))
 	}
 	return s, log.String(), e.err()
@@ -34,9 +34,9 @@ func readSidesOf(t *testing.T, environ ...string) (readSidesSettings, string, er
 // writeFiles writes files into a new directory. A string that begins with "-> " makes a link.
 func writeFiles(t *testing.T, files map[string]string) string {
 	t.Helper()
-	folder := t.TempDir()
+	dir := t.TempDir()
 	for name, text := range files {
-		path := filepath.Join(folder, name)
+		path := filepath.Join(dir, name)
 		require.NoError(t, os.MkdirAll(filepath.Dir(path), 0o700))
 		if target, ok := strings.CutPrefix(text, "-> "); ok {
 			require.NoError(t, os.Symlink(target, path))
@@ -44,7 +44,7 @@ func writeFiles(t *testing.T, files map[string]string) string {
 			require.NoError(t, os.WriteFile(path, []byte(text), 0o600))
 		}
 	}
-	return folder
+	return dir
 }
 
 func idsOf(s readSidesSettings) (ids []string) {
@@ -159,14 +159,14 @@ func TestFilesOfReadSidesAsPeopleWriteThem(t *testing.T) {
 
 func readSideFile(id string) string { return "readSideId: " + id + "\nhost: h\nport: 1\n" }
 
-func TestReadSidesOfAFolder(t *testing.T) {
-	folder := writeFiles(t, map[string]string{
+func TestReadSidesOfADirectory(t *testing.T) {
+	dir := writeFiles(t, map[string]string{
 		"b.yaml": readSideFile("b"), "a.yml": readSideFile("a"), "below/it/C.YAML": readSideFile("c"),
 		"README.md": "# Read sides", "old.yaml~": readSideFile("a"), ".a.yaml.swp": "\x00", "._a.yaml": "\x00",
 		"again.yaml": "-> b.yaml", "loop": "-> .", "empty.yaml": "",
 		"no-extension": readSideFile("d"), "e.conf": readSideFile("e"), "f.json": `{"readSideId": "f", "host": "h", "port": 1}`,
 	})
-	s, log, err := readSidesOf(t, "COS_READ_SIDE_CONFIG="+folder)
+	s, log, err := readSidesOf(t, "COS_READ_SIDE_CONFIG="+dir)
 	require.NoError(t, err)
 	require.Equal(t, []string{"a", "b", "c", "d", "e", "f"}, idsOf(s))
 	require.Contains(t, log, "ignoring files that have no readSideId or are backup copies")
@@ -177,11 +177,11 @@ func TestReadSidesOfAFolder(t *testing.T) {
 
 // In such a directory, each file is a link to a file in a hidden directory, which is a link too.
 func TestReadSidesOfAConfigMap(t *testing.T) {
-	folder := writeFiles(t, map[string]string{
+	dir := writeFiles(t, map[string]string{
 		"..2026_12_23/a.yaml": readSideFile("a"), "..2026_12_23/below/b.yaml": readSideFile("b"), "..data": "-> ..2026_12_23",
 		"a.yaml": "-> ..data/a.yaml", "below": "-> ..data/below", "..2026_12_23/c": readSideFile("c"), "c": "-> ..data/c",
 	})
-	s, log, err := readSidesOf(t, "COS_READ_SIDE_CONFIG="+folder)
+	s, log, err := readSidesOf(t, "COS_READ_SIDE_CONFIG="+dir)
 	require.NoError(t, err)
 	require.Equal(t, []string{"a", "b", "c"}, idsOf(s))
 	require.Empty(t, log)
@@ -325,8 +325,8 @@ func TestAliasesInAFileOfReadSides(t *testing.T) {
 	for i := range 30 {
 		_, _ = fmt.Fprintf(&text, "l%d: &l%[1]d [%s]\n", i+1, strings.Repeat(fmt.Sprintf("*l%d, ", i), 10))
 	}
-	folder := writeFiles(t, map[string]string{"a.yaml": text.String() + "<<: *l30\n", "b.yaml": "port: &port 7\nhost: *port\nreadSideId: b\n"})
-	s, _, err := readSidesOf(t, "COS_READ_SIDE_CONFIG="+folder)
+	dir := writeFiles(t, map[string]string{"a.yaml": text.String() + "<<: *l30\n", "b.yaml": "port: &port 7\nhost: *port\nreadSideId: b\n"})
+	s, _, err := readSidesOf(t, "COS_READ_SIDE_CONFIG="+dir)
 	require.NoError(t, err)
 	require.Equal(t, []string{"a", "b"}, idsOf(s))
 	require.Equal(t, "7", s.sides[1].host)

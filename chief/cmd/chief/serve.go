@@ -68,7 +68,7 @@ func (s *serve) Run(ctx context.Context, p process) (err error) {
 		log.LogAttrs(ctx, slog.LevelWarn, "ignoring variables", slog.Any("variables", names), slog.String("reason", reason))
 	})
 
-	for _, write := range cfg.readSides.notes {
+	for _, write := range cfg.readSides.deferredLogs {
 		write(ctx, log)
 	}
 
@@ -83,18 +83,18 @@ func (s *serve) Run(ctx context.Context, p process) (err error) {
 	state.SetServingStatus("", grpc_health_v1.HealthCheckResponse_NOT_SERVING) // until the event store answers a ping
 	failed := make(chan error, 5)                                              // each of the four servers and the read sides can send without blocking
 	if ports.health != nil {
-		web := &http.Server{Handler: healthPages(state), ReadHeaderTimeout: 5 * time.Second}
+		web := &http.Server{Handler: healthHandler(state), ReadHeaderTimeout: 5 * time.Second}
 		go func() { failed <- web.Serve(ports.health) }()
 		defer func() { _ = web.Close() }()
 	}
 
-	reports, err := newTelemetry(ctx, &cfg, log)
+	tel, err := newTelemetry(ctx, &cfg, log)
 	if err != nil {
 		return err
 	}
-	defer reports.Close(ctx)
+	defer tel.Close(ctx)
 
-	client, own, closeStore, err := s.open(ctx, log, reports.client)
+	client, embedded, closeStore, err := s.open(ctx, log, tel.client)
 	if err != nil {
 		if ctx.Err() != nil {
 			return nil // being stopped during startup is not a failure
@@ -103,7 +103,7 @@ func (s *serve) Run(ctx context.Context, p process) (err error) {
 	}
 	defer func() { err = errors.Join(err, closeStore()) }()
 
-	writer, closeWriter, err := newWriter(cfg.handler, &reports)
+	writer, closeWriter, err := newWriter(cfg.handler, &tel)
 	if err != nil {
 		return err
 	}
@@ -115,16 +115,16 @@ func (s *serve) Run(ctx context.Context, p process) (err error) {
 	}
 	defer func() { _ = service.Close() }() // Close never fails
 
-	if own != nil && cfg.autoScavenge {
-		automatic := scavenger{client: client, stream: cfg.service + "~scavenges", folder: s.DB, leastGrowth: leastGrowth, log: log}
+	if embedded != nil && cfg.autoScavenge {
+		automatic := scavenger{client: client, stream: cfg.service + "~scavenges", dir: s.DB, minGrowth: minGrowth, log: log}
 		defer automatic.start(ctx)()
 	}
 
-	stopWatching := watch(ctx, client, state)
+	stopWatching := watchHealth(ctx, client, state)
 	defer stopWatching()
 
-	clients := newAPI(service, state, &cfg, &reports, log) //nolint:contextcheck // each request has its own context
-	sides, err := newReadSides(client, own != nil, &cfg, &reports)
+	clients := newAPI(service, state, &cfg, &tel, log) //nolint:contextcheck // each request has its own context
+	sides, err := newReadSides(client, embedded != nil, &cfg, &tel)
 	if err != nil {
 		return err
 	}
@@ -133,7 +133,7 @@ func (s *serve) Run(ctx context.Context, p process) (err error) {
 	}
 	// Offer backups only on a separate manager port. Otherwise, any client could download all events.
 	if s.DB != "" && clients.manager != nil {
-		registerFolder(clients.manager, own, client, log) //nolint:contextcheck // each request has its own context
+		registerFolderService(clients.manager, embedded, client, log) //nolint:contextcheck // each request has its own context
 	}
 
 	stopReadSides := sides.start(ctx, failed)
@@ -147,13 +147,13 @@ func (s *serve) Run(ctx context.Context, p process) (err error) {
 		return err
 	}
 
-	var ended <-chan struct{}
-	if own != nil {
-		ended = own.Done()
+	var embeddedDone <-chan struct{}
+	if embedded != nil {
+		embeddedDone = embedded.Done()
 	}
 	select {
 	case <-ctx.Done():
-	case <-ended: // the embedded server has stopped; the deferred closeStore returns its error
+	case <-embeddedDone: // the embedded server has stopped; the deferred closeStore returns its error
 	case err = <-failed:
 	}
 	log.LogAttrs(ctx, slog.LevelInfo, "service stopping")

@@ -288,10 +288,10 @@ func TestConnect(t *testing.T) {
 	require.Equal(t, int64(1), e.Event.Number)
 }
 
-func TestServeAFolder(t *testing.T) {
-	environ, folder := serveHandler(t, &texts{}), t.TempDir()
+func TestServeADirectory(t *testing.T) {
+	environ, dir := serveHandler(t, &texts{}), t.TempDir()
 	for revision := range uint32(2) {
-		n := start(t, environ, "--db", folder)
+		n := start(t, environ, "--db", dir)
 		after, err := n.process(t.Context(), "7", "text")
 		require.NoError(t, err)
 		require.Equal(t, revision+1, after.GetMeta().GetRevisionNumber())

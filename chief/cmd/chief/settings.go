@@ -58,9 +58,9 @@ type handlerSettings struct {
 
 // keepaliveSettings configures gRPC keepalive pings on the connections to write and read handlers.
 type keepaliveSettings struct {
-	enabled      bool
-	time, wait   time.Duration // the interval between pings (0 if not configured), and the timeout of a ping
-	withoutCalls string        // whether to ping idle connections: "true", "false", or "" if not configured
+	enabled       bool
+	time, timeout time.Duration // the interval between pings (0 if not configured), and the timeout of a ping
+	withoutCalls  string        // whether to ping idle connections: "true", "false", or "" if not configured
 }
 
 // parameters returns the gRPC keepalive parameters, with defaults filled in.
@@ -70,22 +70,22 @@ type keepaliveSettings struct {
 // too.
 func (k keepaliveSettings) parameters() keepalive.ClientParameters {
 	return keepalive.ClientParameters{
-		Time: cmp.Or(k.time, 5*time.Minute), Timeout: k.wait,
+		Time: cmp.Or(k.time, 5*time.Minute), Timeout: k.timeout,
 		PermitWithoutStream: k.withoutCalls == "true" || k.withoutCalls == "" && k.time != 0,
 	}
 }
 
 func readKeepalive(e *environment) (k keepaliveSettings) {
-	if k.enabled = e.yes("COS_GRPC_KEEPALIVE_ENABLED", false); !k.enabled {
+	if k.enabled = e.boolean("COS_GRPC_KEEPALIVE_ENABLED", false); !k.enabled {
 		return k
 	}
 
-	k.wait = e.duration("COS_GRPC_KEEPALIVE_TIMEOUT", time.Minute, time.Millisecond, time.Second, day)
+	k.timeout = e.duration("COS_GRPC_KEEPALIVE_TIMEOUT", time.Minute, time.Millisecond, time.Second, day)
 	if name := "COS_GRPC_KEEPALIVE_TIME"; e.get(name, "") != "" {
 		k.time = e.duration(name, 0, time.Millisecond, time.Second, year)
 	}
 	if name := "COS_GRPC_KEEPALIVE_WITHOUT_CALLS"; e.get(name, "") != "" {
-		k.withoutCalls = strconv.FormatBool(e.yes(name, false))
+		k.withoutCalls = strconv.FormatBool(e.boolean(name, false))
 	}
 	return k
 }
@@ -102,16 +102,16 @@ func readSettings(e *environment) (settings, error) {
 		timeout:    e.duration("COS_COMMAND_HANDLER_TIMEOUT", 5*time.Second, time.Second, time.Second, 5*time.Minute),
 		propagated: e.headers("COS_WRITE_SIDE_PROPAGATED_HEADERS"),
 		persisted:  e.headers("COS_WRITE_PERSISTED_HEADERS"),
-		checkTypes: e.yes("COS_WRITE_SIDE_PROTO_VALIDATION", false),
+		checkTypes: e.boolean("COS_WRITE_SIDE_PROTO_VALIDATION", false),
 		handler: handlerSettings{
 			protocol:    e.choice("COS_WRITE_SIDE_PROTOCOL", "grpc", "grpc", "http"),
 			host:        e.host("COS_WRITE_SIDE_HOST", ""),
 			port:        e.number("COS_WRITE_SIDE_PORT", 0, 1, 65535),
-			tls:         e.yes("COS_WRITE_SIDE_USE_TLS", false),
+			tls:         e.boolean("COS_WRITE_SIDE_USE_TLS", false),
 			timeout:     e.duration("COS_GRPC_CALLS_TIMEOUT", time.Minute, time.Millisecond, time.Millisecond, year),
 			connections: e.number("COS_GRPC_CLIENT_POOL_SIZE", 1, 1, 10000),
 			keepalive:   readKeepalive(e),
-			useBreaker:  e.yes("COS_WRITE_SIDE_BREAKER_ENABLED", false),
+			useBreaker:  e.boolean("COS_WRITE_SIDE_BREAKER_ENABLED", false),
 		},
 	}
 	if s.checkTypes {
@@ -122,7 +122,7 @@ func readSettings(e *environment) (settings, error) {
 	s.maxWaiting = e.number("CHIEF_MAX_WAITING_BYTES", 0, 0, math.MaxInt32)
 	s.handler.maxState = s.maxState
 	if s.keepEvents = e.number("CHIEF_KEEP_EVENTS", 0, 0, math.MaxInt32); s.keepEvents > 0 {
-		s.autoScavenge = e.yes("CHIEF_AUTO_SCAVENGE", true)
+		s.autoScavenge = e.boolean("CHIEF_AUTO_SCAVENGE", true)
 	}
 
 	s.managerAddress = e.address("CHIEF_MANAGER_ADDRESS")
@@ -138,7 +138,7 @@ func readSettings(e *environment) (settings, error) {
 		}
 	}
 
-	s.subscriptions = e.yes("COS_SUBSCRIPTION_ENABLED", false)
+	s.subscriptions = e.boolean("COS_SUBSCRIPTION_ENABLED", false)
 	s.readSides = readReadSides(e)
 
 	protocol := e.choice("COS_SERVER_PROTOCOL", "grpc", "grpc", "http", "both")
@@ -156,7 +156,7 @@ func readSettings(e *environment) (settings, error) {
 			e.invalid(name, "a URL such as http://collector:4317")
 		}
 	}
-	if on, off := e.yes("OTEL_JAVAAGENT_ENABLED", true), e.yes("OTEL_SDK_DISABLED", false); off || !on {
+	if on, off := e.boolean("OTEL_JAVAAGENT_ENABLED", true), e.boolean("OTEL_SDK_DISABLED", false); off || !on {
 		s.telemetry = false
 	}
 

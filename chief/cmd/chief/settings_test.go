@@ -68,7 +68,7 @@ func TestValues(t *testing.T) {
 		{"COS_COMMAND_HANDLER_TIMEOUT", []string{"90", "1.5m", "1m30s", "1m 30s", "1.5 Minutes"}, func(s settings) any { return s.timeout }, 90 * time.Second},
 		{"COS_GRPC_CALLS_TIMEOUT", []string{"5000", "5s", "5 s", "5 SECONDS"}, func(s settings) any { return s.handler.timeout }, 5 * time.Second},
 		{"COS_GRPC_KEEPALIVE_TIME", []string{"30000", "30s", "0.5 min"}, func(s settings) any { return s.handler.keepalive.time }, 30 * time.Second},
-		{"COS_GRPC_KEEPALIVE_TIMEOUT", []string{"30000", "30s"}, func(s settings) any { return s.handler.keepalive.wait }, 30 * time.Second},
+		{"COS_GRPC_KEEPALIVE_TIMEOUT", []string{"30000", "30s"}, func(s settings) any { return s.handler.keepalive.timeout }, 30 * time.Second},
 		{"COS_GRPC_KEEPALIVE_WITHOUT_CALLS", []string{"false", "FALSE", " no ", "off", "0", `"False"`}, func(s settings) any { return s.handler.keepalive.parameters().PermitWithoutStream }, false},
 		{"COS_GRPC_CALLS_TIMEOUT", []string{"2d", "2 days", "48h", "172800000"}, func(s settings) any { return s.handler.timeout }, 48 * time.Hour},
 		{"COS_GRPC_CALLS_TIMEOUT", []string{"1.500s", "1.5s"}, func(s settings) any { return s.handler.timeout }, 1500 * time.Millisecond},

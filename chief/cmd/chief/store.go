@@ -41,9 +41,9 @@ const connectTimeout = time.Minute
 // pipeSize is the buffer size, in each direction, of the in-memory connection to the embedded server.
 const pipeSize = 256 << 10
 
-// open connects to the event store. Without --connect, it first starts an embedded server and returns it as own. The
+// open connects to the event store. Without --connect, it first starts an embedded server and returns that too. The
 // embedded server opens no port, and the client reaches it through an in-memory pipe.
-func (s *serve) open(ctx context.Context, log *slog.Logger, options []eventstore.Option) (client *eventstore.Client, own *server.Server, closeAll func() error, err error) {
+func (s *serve) open(ctx context.Context, log *slog.Logger, options []eventstore.Option) (client *eventstore.Client, embedded *server.Server, closeAll func() error, err error) {
 	target, closeServer := s.Connect, func() error { return nil }
 	if target == "" {
 		if s.DB == "" {
@@ -53,15 +53,15 @@ func (s *serve) open(ctx context.Context, log *slog.Logger, options []eventstore
 		// Leave projections disabled. chief never reads their links, and a scavenge would leave links to removed events
 		// behind.
 		pipe := bufconn.Listen(pipeSize)
-		own, err = server.Start(server.Config{ //nolint:contextcheck // Start does not wait
-			DB: s.DB, HTTP: server.Off, Logger: slog.New(warnings{log.Handler()}),
+		embedded, err = server.Start(server.Config{ //nolint:contextcheck // Start does not wait
+			DB: s.DB, HTTP: server.Off, Logger: slog.New(warningsOnly{log.Handler()}),
 			Listen: func(_, _ string) (net.Listener, error) { return pipe, nil },
 		})
 		if err != nil {
 			return nil, nil, nil, err
 		}
 
-		target, closeServer = own.AdminURL(), own.Close
+		target, closeServer = embedded.AdminURL(), embedded.Close
 		options = append(options, eventstore.WithDialer(func(ctx context.Context, _, _ string) (net.Conn, error) { return pipe.DialContext(ctx) }))
 	}
 
@@ -76,14 +76,14 @@ func (s *serve) open(ctx context.Context, log *slog.Logger, options []eventstore
 	if err != nil {
 		return nil, nil, nil, errors.Join(err, closeServer())
 	}
-	return client, own, func() error { return errors.Join(client.Close(), closeServer()) }, nil
+	return client, embedded, func() error { return errors.Join(client.Close(), closeServer()) }, nil
 }
 
-// warnings is a log handler that passes on only warnings and errors. It hides the embedded server's other messages,
+// warningsOnly is a log handler that passes on only warnings and errors. It hides the embedded server's other messages,
 // which mention a listen address that does not exist.
-type warnings struct{ slog.Handler }
+type warningsOnly struct{ slog.Handler }
 
 // Enabled implements slog.Handler.
-func (w warnings) Enabled(ctx context.Context, level slog.Level) bool {
+func (w warningsOnly) Enabled(ctx context.Context, level slog.Level) bool {
 	return level >= slog.LevelWarn && w.Handler.Enabled(ctx, level)
 }

@@ -49,7 +49,7 @@ func TestTheCommandAndVariablesOfAComposeFile(t *testing.T) {
 }
 
 // chief serve and chief import both open the store in this way.
-func TestTheOwnServerHasNoPortAndNoProjections(t *testing.T) {
+func TestTheEmbeddedServerHasNoPortAndNoProjections(t *testing.T) {
 	var log bytes.Buffer
 	client, own, closeAll, err := (&serve{DB: t.TempDir()}).open(t.Context(), (&settings{}).logger(&log), nil)
 	require.NoError(t, err)
@@ -88,8 +88,8 @@ func TestBackupAndRestore(t *testing.T) {
 	require.NoError(t, err)
 	printed := writeFiles(t, map[string]string{"eventstore.db": succeed(t, "backup", "-", "--address", n.addresses[1])})
 
-	for folder, want := range map[string]string{restored: large, printed: "later"} {
-		state, err := start(t, environ, "--db", folder).GetState(t.Context(), &cospb.GetStateRequest{EntityId: "7"})
+	for dir, want := range map[string]string{restored: large, printed: "later"} {
+		state, err := start(t, environ, "--db", dir).GetState(t.Context(), &cospb.GetStateRequest{EntityId: "7"})
 		require.NoError(t, err)
 		require.Equal(t, want, textOf(state.GetState()))
 	}
@@ -99,8 +99,8 @@ func TestBackupAndRestore(t *testing.T) {
 func TestScavenge(t *testing.T) {
 	removed := make([]byte, 1<<19)
 	_, _ = rand.Read(removed) // so that the server cannot compress it
-	folder := t.TempDir()
-	client, _, closeAll, err := (&serve{DB: folder}).open(t.Context(), (&settings{logLevel: "off"}).logger(nil), nil)
+	dir := t.TempDir()
+	client, _, closeAll, err := (&serve{DB: dir}).open(t.Context(), (&settings{logLevel: "off"}).logger(nil), nil)
 	require.NoError(t, err)
 	for _, data := range [][]byte{removed, nil} { // the last event of a stream can stay
 		_, err = client.AppendOne(t.Context(), "old", eventstore.Any, eventstore.EventData{Type: "bytes", Data: data})
@@ -110,7 +110,7 @@ func TestScavenge(t *testing.T) {
 	require.NoError(t, err)
 	require.NoError(t, closeAll())
 
-	n := start(t, append(serveHandler(t, &texts{}), "CHIEF_MANAGER_ADDRESS=127.0.0.1:0"), "--db", folder)
+	n := start(t, append(serveHandler(t, &texts{}), "CHIEF_MANAGER_ADDRESS=127.0.0.1:0"), "--db", dir)
 	_, err = n.process(t.Context(), "7", "before")
 	require.NoError(t, err)
 	require.Contains(t, fail(t, exitFailed, nil, "scavenge", "--address", n.addresses[0]), "CHIEF_MANAGER_ADDRESS")

@@ -41,8 +41,8 @@ type telemetry struct {
 
 var propagator = propagation.NewCompositeTextMapPropagator(propagation.TraceContext{}, propagation.Baggage{})
 
-// closeTelemetry is how long shutdown waits for the remaining spans and metrics to be sent.
-const closeTelemetry = 5 * time.Second
+// telemetryFlushTimeout is how long shutdown waits for the remaining spans and metrics to be sent.
+const telemetryFlushTimeout = 5 * time.Second
 
 // newTelemetry sets up the export of traces and metrics to an OpenTelemetry collector. The exporters read the standard
 // OTEL_ variables, such as the collector's address, directly from the process environment.
@@ -55,26 +55,26 @@ func newTelemetry(ctx context.Context, s *settings, log *slog.Logger) (t telemet
 		log.LogAttrs(ctx, slog.LevelWarn, "telemetry was not sent", slog.Any("err", err))
 	}))
 
-	var forSpans []otlptracegrpc.Option
+	var spanOptions []otlptracegrpc.Option
 	if security := collectorTLS("TRACES", log); security != nil {
-		forSpans = append(forSpans, otlptracegrpc.WithTLSCredentials(security))
+		spanOptions = append(spanOptions, otlptracegrpc.WithTLSCredentials(security))
 	}
-	var forFigures []otlpmetricgrpc.Option
+	var metricOptions []otlpmetricgrpc.Option
 	if security := collectorTLS("METRICS", log); security != nil {
-		forFigures = append(forFigures, otlpmetricgrpc.WithTLSCredentials(security))
+		metricOptions = append(metricOptions, otlpmetricgrpc.WithTLSCredentials(security))
 	}
 
-	spans, err := otlptracegrpc.New(ctx, forSpans...)
+	spanExporter, err := otlptracegrpc.New(ctx, spanOptions...)
 	if err != nil {
 		return t, err
 	}
-	figures, err := otlpmetricgrpc.New(ctx, forFigures...)
+	metricExporter, err := otlpmetricgrpc.New(ctx, metricOptions...)
 	if err != nil {
-		return t, errors.Join(err, spans.Shutdown(ctx))
+		return t, errors.Join(err, spanExporter.Shutdown(ctx))
 	}
 
-	traces := trace.NewTracerProvider(trace.WithBatcher(validTextExporter{spans}))
-	metrics := metric.NewMeterProvider(metric.WithReader(metric.NewPeriodicReader(figures)))
+	traces := trace.NewTracerProvider(trace.WithBatcher(validTextExporter{spanExporter}))
+	metrics := metric.NewMeterProvider(metric.WithReader(metric.NewPeriodicReader(metricExporter)))
 	t.tracer = traces.Tracer("github.com/goeventstore/eventstore/chief/cmd/chief")
 
 	options := []otelgrpc.Option{
@@ -88,7 +88,7 @@ func newTelemetry(ctx context.Context, s *settings, log *slog.Logger) (t telemet
 	))}
 
 	t.close = func(ctx context.Context) error {
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), closeTelemetry)
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), telemetryFlushTimeout)
 		defer cancel()
 		return errors.Join(traces.Shutdown(ctx), metrics.Shutdown(ctx))
 	}
