@@ -120,8 +120,11 @@ func newAPI(service *chief.Service, state *health.Server, cfg *settings, tel *te
 	resolvConf, _ := os.ReadFile("/etc/resolv.conf") // the file is optional: some systems do not have it
 	allowed := slices.Concat(privateHosts, serviceHosts(resolvConf), cfg.httpHosts, hosts{strings.ToLower(cfg.httpAddress)})
 	a.http = &http.Server{
-		Handler: allowed.check(tel.traceRequests(service.HTTPHandler())), TLSConfig: cfg.tls.port(cfg.tls.clientCA, log),
-		ReadHeaderTimeout: 5 * time.Second, IdleTimeout: 2 * time.Minute, ErrorLog: slog.NewLogLogger(log.Handler(), slog.LevelWarn),
+		Handler:           allowed.check(tel.traceRequests(service.HTTPHandler())),
+		TLSConfig:         cfg.tls.port(cfg.tls.clientCA, log),
+		ReadHeaderTimeout: 5 * time.Second,
+		IdleTimeout:       2 * time.Minute,
+		ErrorLog:          slog.NewLogLogger(log.Handler(), slog.LevelWarn),
 	}
 	return a
 }

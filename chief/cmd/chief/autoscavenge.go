@@ -57,7 +57,10 @@ func (s *scavenger) start(ctx context.Context) (stop func()) {
 			}
 		}
 	}()
-	return func() { cancel(); <-done }
+	return func() {
+		cancel()
+		<-done
+	}
 }
 
 func (s *scavenger) scavengeIfDue(ctx context.Context) error {

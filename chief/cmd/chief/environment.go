@@ -31,7 +31,8 @@ func newEnvironment(environ []string) *environment {
 	for _, pair := range environ {
 		name, value, _ := strings.Cut(pair, "=")
 		name = strings.TrimFunc(name, invisible)
-		if e.values[name] = unquoted(value); e.values[name] == "" {
+		e.values[name] = unquoted(value)
+		if e.values[name] == "" {
 			delete(e.values, name)
 		}
 
@@ -140,7 +141,8 @@ func (e *environment) host(name, fallback string) string {
 		host = host[1 : len(host)-1]
 	}
 
-	if host == "" || (strings.ContainsAny(host, ":/@[] \t\r\n") && net.ParseIP(host) == nil) {
+	isMalformed := strings.ContainsAny(host, ":/@[] \t\r\n") && net.ParseIP(host) == nil
+	if host == "" || isMalformed {
 		e.invalid(name, "a host name or an IP address, without a port")
 	}
 	return host

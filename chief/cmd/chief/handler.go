@@ -65,7 +65,9 @@ func httpWriter(s handlerSettings, tel *telemetry) (chief.Writer, func() error, 
 // newTransport returns the HTTP transport for calling handlers. It ignores proxy variables, as the gRPC connections do.
 func newTransport() *http.Transport {
 	return &http.Transport{
-		MaxIdleConnsPerHost: 100, IdleConnTimeout: time.Minute, TLSClientConfig: &tls.Config{MinVersion: tls.VersionTLS12},
+		MaxIdleConnsPerHost: 100,
+		IdleConnTimeout:     time.Minute,
+		TLSClientConfig:     &tls.Config{MinVersion: tls.VersionTLS12},
 	}
 }
 

@@ -58,7 +58,8 @@ func (h hosts) allow(host string) bool {
 		return true
 	}
 	return slices.ContainsFunc(h, func(name string) bool {
-		return name == "*" || name == host || strings.HasPrefix(name, ".") && strings.HasSuffix(host, name)
+		matchesSuffix := strings.HasPrefix(name, ".") && strings.HasSuffix(host, name)
+		return name == "*" || name == host || matchesSuffix
 	})
 }
 

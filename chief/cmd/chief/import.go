@@ -176,9 +176,11 @@ func (c *importCommand) store(ctx context.Context, log *slog.Logger, old *journa
 	if err != nil {
 		return total, err
 	}
-	if err := stored.run(ctx, total.events-total.remaining); len(stored.problems) > 0 {
+	err = stored.run(ctx, total.events-total.remaining)
+	if len(stored.problems) > 0 {
 		return total, errors.Join(err, errors.New("nothing was stored: "+conflictAdvice))
-	} else if err != nil {
+	}
+	if err != nil {
 		return total, err
 	}
 	if stored.newer > 0 {
@@ -192,9 +194,11 @@ func (c *importCommand) store(ctx context.Context, log *slog.Logger, old *journa
 
 	// Read the new events back, because the read sides need their log positions. This also detects a concurrent import
 	// of another journal.
-	if err := stored.run(ctx, total.remaining); len(stored.problems) > 0 {
+	err = stored.run(ctx, total.remaining)
+	if len(stored.problems) > 0 {
 		return total, errors.Join(err, errors.New("another program stored events during the import: "+conflictAdvice))
-	} else if err != nil {
+	}
+	if err != nil {
 		return total, err
 	}
 
@@ -233,7 +237,8 @@ func checkJournal(ctx context.Context, log *slog.Logger, old *journal, start int
 		if err != nil {
 			return t, err
 		}
-		if decode(r); len(problems) == maxProblems {
+		decode(r)
+		if len(problems) == maxProblems {
 			break
 		}
 	}

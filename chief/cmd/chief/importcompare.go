@@ -35,7 +35,8 @@ type comparison struct {
 func newComparison(ctx context.Context, log *slog.Logger, i *importer, sides *sideImport) (*comparison, error) {
 	c := &comparison{importer: i, sides: sides, log: log, mismatched: make(map[string]bool)}
 	_, err := i.client.ReadPage(ctx, eventstore.AllStreams, eventstore.Start, 1, eventstore.RawLinks(), eventstore.RequireLeader(true))
-	if c.byStream = errors.Is(err, eventstore.ErrAccessDenied); !c.byStream {
+	c.byStream = errors.Is(err, eventstore.ErrAccessDenied)
+	if !c.byStream {
 		return c, err
 	}
 
@@ -60,14 +61,16 @@ func (c *comparison) run(ctx context.Context, total int64) error {
 		}
 
 		page = append(page, e.Clone())
-		if size += len(e.Event.Data); len(page) < maxPending && size < maxBytes {
+		size += len(e.Event.Data)
+		if len(page) < maxPending && size < maxBytes {
 			continue
 		}
 
 		if err := c.comparePage(ctx, page); err != nil {
 			return err
 		}
-		if page, size = nil, 0; len(c.problems) == maxProblems {
+		page, size = nil, 0
+		if len(c.problems) == maxProblems {
 			break
 		}
 	}
@@ -94,7 +97,10 @@ func (c *comparison) stored(ctx context.Context) iter.Seq2[eventstore.ResolvedEv
 			}
 
 			for e, err := range c.client.ReadStream(ctx, c.stream(r.id), eventstore.Start, raw, leader) {
-				if !errors.Is(err, eventstore.ErrStreamNotFound) && (!yield(e, err) || err != nil) {
+				if errors.Is(err, eventstore.ErrStreamNotFound) {
+					continue
+				}
+				if !yield(e, err) || err != nil {
 					return
 				}
 			}
@@ -105,7 +111,8 @@ func (c *comparison) stored(ctx context.Context) iter.Seq2[eventstore.ResolvedEv
 func (c *comparison) comparePage(ctx context.Context, page []eventstore.ResolvedEvent) error {
 	ids, revisions := make([]string, len(page)), make([]int64, len(page))
 	for n, e := range page {
-		ids[n], revisions[n] = strings.TrimPrefix(e.Event.Stream, c.stream("")), e.Event.Number+1
+		ids[n] = strings.TrimPrefix(e.Event.Stream, c.stream(""))
+		revisions[n] = e.Event.Number + 1
 	}
 
 	return c.journal.counterparts(ctx, ids, revisions, len(c.sides.sides) > 0, func(n int, old *counterpart) {
@@ -185,7 +192,8 @@ func (c *counterpart) matches(stored *chiefpb.StoredEvent) bool {
 	if err != nil {
 		return false
 	}
-	if !c.live && (e.GetEvent() == nil || stored.GetEvent() == nil) { // a snapshot has no event to compare
+	fromSnapshot := e.GetEvent() == nil || stored.GetEvent() == nil
+	if !c.live && fromSnapshot { // a snapshot has no event to compare
 		return proto.Equal(e.GetResultingState(), stored.GetResultingState()) && proto.Equal(e.GetMeta().GetRevisionDate(), stored.GetMeta().GetRevisionDate())
 	}
 	return proto.Equal(e, stored)
@@ -228,7 +236,8 @@ func (j *journal) counterparts(ctx context.Context, ids []string, revisions []in
 	n := 0
 	rows, _ := j.tx.Query(ctx, fmt.Sprintf(pageOfCounterparts, tags), valid, revisions) // ForEachRow reports any query error
 	_, err := pgx.ForEachRow(rows, []any{&c.ordering, &c.tags, &c.live, &c.last, &c.serializer, &c.manifest, &c.payload}, func() error {
-		c.id, c.revision = ids[n], revisions[n]
+		c.id = ids[n]
+		c.revision = revisions[n]
 		found(n, &c)
 		n++
 		return nil

@@ -59,7 +59,8 @@ func (s *sideImport) add(entity string, before eventstore.Checkpoint, ordering i
 		case handled && side.hasUnhandled[number]:
 			side.redelivered++
 		case !handled && !side.hasUnhandled[number]:
-			side.hasUnhandled[number], side.shards[number].From = true, before
+			side.hasUnhandled[number] = true
+			side.shards[number].From = before
 		}
 	}
 }
@@ -79,7 +80,8 @@ func (s *sideImport) store(ctx context.Context, client *eventstore.Client, servi
 		isPaused := s.isPaused(side.oldSide)
 		for number := range side.shards {
 			shard := &side.shards[number]
-			shard.Paused = shard.Paused || isPaused || !s.resharded && side.paused[strconv.Itoa(number)]
+			sameShardPaused := !s.resharded && side.paused[strconv.Itoa(number)]
+			shard.Paused = shard.Paused || isPaused || sameShardPaused
 			if !side.hasUnhandled[number] {
 				shard.From = end
 			}

@@ -61,14 +61,7 @@ func openJournal(ctx context.Context, config *pgx.ConnConfig, skip []string) (j 
 
 	j = &journal{conn, tx, append([]string{}, skip...)} // never nil: a query would treat a nil slice as NULL
 
-	found, err := j.hasTable(ctx, "cos_migrations")
-	if err == nil && !found {
-		err = errors.New("the table cos_migrations is missing: check the database and the schema. If they are right, " + upgradeAdvice)
-	}
-	var version int
-	if err == nil {
-		err = tx.QueryRow(ctx, `SELECT coalesce(max(version_number), 0) FROM cos_migrations`).Scan(&version)
-	}
+	version, err := j.schemaVersion(ctx)
 	if err != nil {
 		return nil, fmt.Errorf("find the tables of Chief of State in the database %q, schema %q: %w", config.Database, schema, err)
 	}
@@ -76,6 +69,19 @@ func openJournal(ctx context.Context, config *pgx.ConnConfig, skip []string) (j 
 		return nil, fmt.Errorf("the schema has version %d, but the import needs %d or later: %s", version, oldestSchema, upgradeAdvice)
 	}
 	return j, nil
+}
+
+func (j *journal) schemaVersion(ctx context.Context) (version int, err error) {
+	found, err := j.hasTable(ctx, "cos_migrations")
+	if err != nil {
+		return 0, err
+	}
+	if !found {
+		return 0, errors.New("the table cos_migrations is missing: check the database and the schema. If they are right, " + upgradeAdvice)
+	}
+
+	err = j.tx.QueryRow(ctx, `SELECT coalesce(max(version_number), 0) FROM cos_migrations`).Scan(&version)
+	return version, err
 }
 
 func (j *journal) close(ctx context.Context) error {
@@ -101,7 +107,8 @@ func (r *row) decode() (*chiefpb.StoredEvent, error) {
 	}
 
 	const events, states = "chief_of_state.v1.EventWrapper", "chief_of_state.v1.StateWrapper"
-	if r.serializer != 5001 || r.manifest != events && r.manifest != states {
+	isKnownManifest := r.manifest == events || r.manifest == states
+	if r.serializer != 5001 || !isKnownManifest {
 		return problem("serializer %d and manifest %q are not those of Chief of State", r.serializer, r.manifest)
 	}
 
@@ -111,7 +118,8 @@ func (r *row) decode() (*chiefpb.StoredEvent, error) {
 	}
 	if r.manifest == states {
 		// A snapshot keeps its state under the field number that StoredEvent uses for the event.
-		e.Event, e.ResultingState = nil, e.GetEvent()
+		e.ResultingState = e.GetEvent()
+		e.Event = nil
 	}
 
 	if e.GetResultingState() == nil {
@@ -187,7 +195,8 @@ func (j *journal) rows(ctx context.Context, query string, last row, args func(ro
 		for {
 			found, _ := j.tx.Query(ctx, query, args(last)...) // CollectRows reports any query error
 			page, err := pgx.CollectRows(found, func(r pgx.CollectableRow) (v row, err error) {
-				return v, r.Scan(&v.ordering, &v.id, &v.revision, &v.serializer, &v.manifest, &v.payload)
+				err = r.Scan(&v.ordering, &v.id, &v.revision, &v.serializer, &v.manifest, &v.payload)
+				return v, err
 			})
 			if err != nil {
 				yield(row{}, fmt.Errorf("read the journal: %w", err))

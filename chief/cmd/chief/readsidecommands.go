@@ -111,7 +111,8 @@ func (o *readSideOffset) Run(ctx context.Context, p process, c *readSideCommands
 	} else {
 		var one chiefpb.GetLatestOffsetByShardResponse
 		if err := c.call(ctx, managerPrefix+"GetLatestOffsetByShard", &chiefpb.GetLatestOffsetByShardRequest{
-			ReadSideId: o.ID.value(), ClusterShardNumber: o.Shard[0],
+			ReadSideId:         o.ID.value(),
+			ClusterShardNumber: o.Shard[0],
 		}, &one); err != nil {
 			return err
 		}

@@ -39,7 +39,7 @@ func (s *readSidesSettings) readFiles(e *environment, path string) (found []foun
 	for _, file := range files.paths {
 		data, err := readLimited(file)
 		// A directory may contain unrelated files, such as a README, or backup copies. Skip those with a warning.
-		if file != path && !isYAML(file) && (isBackupCopy(file) || !errors.Is(err, fs.ErrPermission) && !namesReadSide(data)) {
+		if file != path && !isYAML(file) && isUnrelated(file, data, err) {
 			skipped = append(skipped, file)
 			continue
 		}
@@ -63,6 +63,15 @@ func (s *readSidesSettings) readFiles(e *environment, path string) (found []foun
 		})
 	}
 	return found
+}
+
+// isUnrelated reports whether a file can be ignored because it is a backup copy or defines no read side. A file that we
+// lack permission to read might define one, so it is ignored only if it is a backup copy.
+func isUnrelated(file string, data []byte, readErr error) bool {
+	if isBackupCopy(file) {
+		return true
+	}
+	return !errors.Is(readErr, fs.ErrPermission) && !namesReadSide(data)
 }
 
 var isYAML = regexp.MustCompile(`(?i)\.ya?ml$`).MatchString
@@ -132,7 +141,8 @@ func (s *readSidesSettings) readDocuments(path string, data []byte) (found []fou
 		for _, content := range document.Content { // a document has a single root node
 			if content.Tag != "!!null" {
 				f, invalid := s.readDocument(path, content)
-				if errs = append(errs, invalid...); len(invalid) == 0 {
+				errs = append(errs, invalid...)
+				if len(invalid) == 0 {
 					found = append(found, f)
 				}
 			}

@@ -47,7 +47,11 @@ func newReadSides(client *eventstore.Client, ownsServer bool, cfg *settings, tel
 			handler = readside.WithBreaker(handler, cfg.readSides.breaker)
 		}
 		sides[i] = readside.Side{
-			ID: s.id, Handler: handler, Timeout: s.timeout, OnFailure: readSidePolicies[s.policy], StartPaused: !s.autoStart,
+			ID:          s.id,
+			Handler:     handler,
+			Timeout:     s.timeout,
+			OnFailure:   readSidePolicies[s.policy],
+			StartPaused: !s.autoStart,
 		}
 	}
 
@@ -76,7 +80,10 @@ func (r *readSides) connect(s readSideSettings, pings keepaliveSettings, tel *te
 		base.Scheme = "https"
 	}
 	transport := newTransport()
-	r.closers = append(r.closers, func() error { transport.CloseIdleConnections(); return nil })
+	r.closers = append(r.closers, func() error {
+		transport.CloseIdleConnections()
+		return nil
+	})
 	return chief.HTTPReader(base.String(), &http.Client{Transport: tel.traceCalls(transport)})
 }
 

@@ -42,7 +42,8 @@ func readReadSides(e *environment) (s readSidesSettings) {
 	}
 
 	s.shards = e.number("COS_NUM_SHARDS", 16, 1, 10000)
-	if s.useBreaker = e.boolean("COS_READ_SIDE_BREAKER_ENABLED", false); s.useBreaker {
+	s.useBreaker = e.boolean("COS_READ_SIDE_BREAKER_ENABLED", false)
+	if s.useBreaker {
 		s.breaker = chief.BreakerConfig{
 			Failures:    e.number("COS_READ_SIDE_BREAKER_MAX_FAILURES", 5, 1, 100),
 			CallTimeout: e.duration("COS_READ_SIDE_BREAKER_CALL_TIMEOUT", 10*time.Second, time.Millisecond, time.Millisecond, 5*time.Minute),

@@ -117,7 +117,8 @@ func (s *serve) Run(ctx context.Context, p process) (err error) {
 
 	if embedded != nil && cfg.autoScavenge {
 		automatic := scavenger{client: client, stream: cfg.service + "~scavenges", dir: s.DB, minGrowth: minGrowth, log: log}
-		defer automatic.start(ctx)()
+		stopScavenging := automatic.start(ctx)
+		defer stopScavenging()
 	}
 
 	stopWatching := watchHealth(ctx, client, state)
@@ -162,10 +163,18 @@ func (s *serve) Run(ctx context.Context, p process) (err error) {
 
 func newService(client *eventstore.Client, writer chief.Writer, cfg *settings) (*chief.Service, error) {
 	return chief.New(client, chief.Config{
-		Service: cfg.service, Writer: writer, Timeout: cfg.timeout, Subscriptions: cfg.subscriptions,
-		PropagatedHeaders: cfg.propagated, PersistedHeaders: cfg.persisted,
-		CheckTypes: cfg.checkTypes, EventTypes: cfg.events, StateTypes: cfg.states,
-		MaxStateBytes: cfg.maxState, MaxWaitingBytes: cfg.maxWaiting,
-		KeepEvents: int64(cfg.keepEvents), CompactExisting: true,
+		Service:           cfg.service,
+		Writer:            writer,
+		Timeout:           cfg.timeout,
+		Subscriptions:     cfg.subscriptions,
+		PropagatedHeaders: cfg.propagated,
+		PersistedHeaders:  cfg.persisted,
+		CheckTypes:        cfg.checkTypes,
+		EventTypes:        cfg.events,
+		StateTypes:        cfg.states,
+		MaxStateBytes:     cfg.maxState,
+		MaxWaitingBytes:   cfg.maxWaiting,
+		KeepEvents:        int64(cfg.keepEvents),
+		CompactExisting:   true,
 	})
 }

@@ -69,14 +69,17 @@ type keepaliveSettings struct {
 // more. If the user sets the interval, we assume that the server is configured for pings, and ping idle connections
 // too.
 func (k keepaliveSettings) parameters() keepalive.ClientParameters {
+	impliedByInterval := k.withoutCalls == "" && k.time != 0
 	return keepalive.ClientParameters{
-		Time: cmp.Or(k.time, 5*time.Minute), Timeout: k.timeout,
-		PermitWithoutStream: k.withoutCalls == "true" || k.withoutCalls == "" && k.time != 0,
+		Time:                cmp.Or(k.time, 5*time.Minute),
+		Timeout:             k.timeout,
+		PermitWithoutStream: k.withoutCalls == "true" || impliedByInterval,
 	}
 }
 
 func readKeepalive(e *environment) (k keepaliveSettings) {
-	if k.enabled = e.boolean("COS_GRPC_KEEPALIVE_ENABLED", false); !k.enabled {
+	k.enabled = e.boolean("COS_GRPC_KEEPALIVE_ENABLED", false)
+	if !k.enabled {
 		return k
 	}
 
@@ -115,13 +118,15 @@ func readSettings(e *environment) (settings, error) {
 		},
 	}
 	if s.checkTypes {
-		s.events, s.states = e.types("COS_WRITE_SIDE_EVENT_PROTOS"), e.types("COS_WRITE_SIDE_STATE_PROTOS")
+		s.events = e.types("COS_WRITE_SIDE_EVENT_PROTOS")
+		s.states = e.types("COS_WRITE_SIDE_STATE_PROTOS")
 	}
 
 	s.maxState = e.number("CHIEF_MAX_STATE_BYTES", 0, 0, maxResponse)
 	s.maxWaiting = e.number("CHIEF_MAX_WAITING_BYTES", 0, 0, math.MaxInt32)
 	s.handler.maxState = s.maxState
-	if s.keepEvents = e.number("CHIEF_KEEP_EVENTS", 0, 0, math.MaxInt32); s.keepEvents > 0 {
+	s.keepEvents = e.number("CHIEF_KEEP_EVENTS", 0, 0, math.MaxInt32)
+	if s.keepEvents > 0 {
 		s.autoScavenge = e.boolean("CHIEF_AUTO_SCAVENGE", true)
 	}
 
@@ -142,9 +147,11 @@ func readSettings(e *environment) (settings, error) {
 	s.readSides = readReadSides(e)
 
 	protocol := e.choice("COS_SERVER_PROTOCOL", "grpc", "grpc", "http", "both")
-	s.grpc, s.http = protocol != "http", protocol != "grpc"
+	s.grpc = protocol != "http"
+	s.http = protocol != "grpc"
 	if s.http {
-		s.httpAddress, s.httpPort = e.host("COS_HTTP_ADDRESS", s.address), e.number("COS_HTTP_PORT", 9001, 0, 65535)
+		s.httpAddress = e.host("COS_HTTP_ADDRESS", s.address)
+		s.httpPort = e.number("COS_HTTP_PORT", 9001, 0, 65535)
 		s.httpHosts = e.hosts("CHIEF_HTTP_HOSTS")
 	}
 

@@ -54,7 +54,9 @@ func (s *serve) open(ctx context.Context, log *slog.Logger, options []eventstore
 		// behind.
 		pipe := bufconn.Listen(pipeSize)
 		embedded, err = server.Start(server.Config{ //nolint:contextcheck // Start does not wait
-			DB: s.DB, HTTP: server.Off, Logger: slog.New(warningsOnly{log.Handler()}),
+			DB:     s.DB,
+			HTTP:   server.Off,
+			Logger: slog.New(warningsOnly{log.Handler()}),
 			Listen: func(_, _ string) (net.Listener, error) { return pipe, nil },
 		})
 		if err != nil {
