@@ -123,8 +123,8 @@ func (c *comparison) comparePage(ctx context.Context, page []eventstore.Resolved
 	})
 }
 
-// compare checks one stored event against old, the journal's data for the same revision, and records any mismatch. It
-// also reports the event to the read side import.
+// compare checks one stored event against old, the journal's data for the same revision, and records any mismatch. If
+// read handlers can receive the event, compare also passes it to the read side import.
 func (c *comparison) compare(e *eventstore.Event, old *counterpart) {
 	stored := new(chiefpb.StoredEvent)
 	isImported := e.ID == c.eventID(old.id, old.revision) && proto.Unmarshal(e.Data, stored) == nil

@@ -31,7 +31,7 @@ type importedSide struct {
 	shards       []readside.ImportedShard
 	hasUnhandled []bool // per shard: true once an unhandled event was found and the checkpoint set before it
 	redelivered  int64  // the number of already handled events that chief will deliver again
-	kept         bool   // true if chief already had progress for this read side, so the import left it unchanged
+	kept         bool   // true if the import left this read side unchanged, because chief has run read sides before
 }
 
 func newSideImport(old []*oldSide, shards int) *sideImport {
@@ -72,8 +72,8 @@ func (s *sideImport) isPaused(side *oldSide) bool {
 	return !slices.ContainsFunc(known, func(shard string) bool { return !side.paused[shard] })
 }
 
-// store saves the checkpoint and paused state of every shard. A shard with no unhandled events resumes at end, the
-// checkpoint after the service's last event.
+// store saves the checkpoints and paused states of the read sides that can be imported. A shard with no unhandled
+// events resumes at end, the checkpoint after the service's last event.
 func (s *sideImport) store(ctx context.Context, client *eventstore.Client, service string, end eventstore.Checkpoint) error {
 	sides := make(map[string][]readside.ImportedShard)
 	for _, side := range s.sides {

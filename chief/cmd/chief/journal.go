@@ -13,8 +13,8 @@ import (
 	"github.com/goeventstore/eventstore/chief/chiefpb"
 )
 
-// journal reads Chief of State's PostgreSQL tables. It uses one read-only transaction, so it sees a consistent
-// snapshot.
+// journal reads Chief of State's PostgreSQL tables. It uses one read-only transaction, so it sees the tables as they
+// were when it was opened.
 type journal struct {
 	conn *pgx.Conn
 	tx   pgx.Tx
@@ -100,7 +100,7 @@ type row struct {
 	payload    []byte
 }
 
-// decode parses the row's payload into an event and its resulting state. For a snapshot, only the state is returned.
+// decode parses the row's payload into an event and its resulting state. For a snapshot, the event is nil.
 func (r *row) decode() (*chiefpb.StoredEvent, error) {
 	problem := func(format string, args ...any) (*chiefpb.StoredEvent, error) {
 		return nil, fmt.Errorf("entity %q, revision %d: %w", r.id, r.revision, fmt.Errorf(format, args...))

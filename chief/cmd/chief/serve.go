@@ -55,7 +55,7 @@ func (s *serve) Validate() error {
 	return nil
 }
 
-// Run starts the service and processes commands until ctx is done or one of its servers or read sides fails.
+// Run starts the service and processes commands until ctx is done or a part of the service exits with an error.
 func (s *serve) Run(ctx context.Context, p process) (err error) {
 	env := newEnvironment(p.environ)
 	cfg, err := readSettings(env)
@@ -81,7 +81,8 @@ func (s *serve) Run(ctx context.Context, p process) (err error) {
 
 	state := health.NewServer()
 	state.SetServingStatus("", grpc_health_v1.HealthCheckResponse_NOT_SERVING) // until the event store answers a ping
-	failed := make(chan error, 5)                                              // each of the four servers and the read sides can send without blocking
+
+	failed := make(chan error, 5) // one slot for each of the four servers, and one for the read sides
 	if ports.health != nil {
 		web := &http.Server{Handler: healthHandler(state), ReadHeaderTimeout: 5 * time.Second}
 		go func() { failed <- web.Serve(ports.health) }()

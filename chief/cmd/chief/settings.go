@@ -66,8 +66,8 @@ type keepaliveSettings struct {
 // parameters returns the gRPC keepalive parameters, with defaults filled in.
 //
 // By default we ping every 5 minutes and only during calls, because a default gRPC server disconnects clients that ping
-// more. If the user sets the interval, we assume that the server is configured for pings, and ping idle connections
-// too.
+// more often or while idle. If the user sets the interval, we assume that the server is configured for pings, so the
+// default is then to ping idle connections too.
 func (k keepaliveSettings) parameters() keepalive.ClientParameters {
 	impliedByInterval := k.withoutCalls == "" && k.time != 0
 	return keepalive.ClientParameters{

@@ -82,7 +82,7 @@ func (s *serve) open(ctx context.Context, log *slog.Logger, options []eventstore
 }
 
 // warningsOnly is a log handler that passes on only warnings and errors. It hides the embedded server's other messages,
-// which mention a listen address that does not exist.
+// which mention a listen address that does not exist. Loggers derived with Logger.With are not filtered.
 type warningsOnly struct{ slog.Handler }
 
 // Enabled implements slog.Handler.

@@ -96,7 +96,7 @@ func newTelemetry(ctx context.Context, s *settings, log *slog.Logger) (t telemet
 }
 
 // collectorTLS returns the TLS credentials for exporting a signal (TRACES or METRICS), or nil if the OTEL_ variables
-// name no certificate files. The credentials pick up renewed files, which the exporters would read only once.
+// name no usable certificate files. The credentials pick up renewed files, which the exporters would read only once.
 func collectorTLS(signal string, log *slog.Logger) credentials.TransportCredentials {
 	var ca, cert, key pemfile.File
 	// The variables for a specific signal override the general ones.
