@@ -33,10 +33,7 @@ func newWriter(s handlerSettings, tel *telemetry) (w chief.Writer, closeAll func
 	if s.protocol == "http" {
 		w, closeAll, err = httpWriter(s, tel)
 	} else {
-		var p *handlerPool
-		if p, err = dialHandler(s, lookUpWith(net.DefaultResolver), tel.handler); err == nil {
-			w, closeAll = chief.RemoteWriter(p), p.Close
-		}
+		w, closeAll, err = grpcWriter(s, tel)
 	}
 	if err != nil {
 		return nil, nil, fmt.Errorf("COS_WRITE_SIDE_HOST and COS_WRITE_SIDE_PORT: %w", err)
@@ -46,6 +43,14 @@ func newWriter(s handlerSettings, tel *telemetry) (w chief.Writer, closeAll func
 		w = chief.WithBreaker(w, s.breaker)
 	}
 	return w, closeAll, nil
+}
+
+func grpcWriter(s handlerSettings, tel *telemetry) (chief.Writer, func() error, error) {
+	p, err := dialHandler(s, lookUpWith(net.DefaultResolver), tel.handler)
+	if err != nil {
+		return nil, nil, err
+	}
+	return chief.RemoteWriter(p), p.Close, nil
 }
 
 func httpWriter(s handlerSettings, tel *telemetry) (chief.Writer, func() error, error) {

@@ -44,19 +44,32 @@ func readTLS(e *environment, ownPort bool) (s tlsSettings) {
 		e.invalid("CHIEF_MANAGER_ADDRESS", "HOST:PORT, because "+managerCA.Setting+" applies to a separate manager port")
 	}
 
-	var err error
-	s.pair, err = pemfile.NewRenewable(func(read pemfile.ReadFunc) (*tls.Certificate, error) { return pemfile.KeyPair(read, cert, key) })
-	if err == nil && clientCA.Path != "" {
-		s.clientCA, err = pemfile.NewRenewable(clientCA.Authorities)
-	}
-	s.managerCA = s.clientCA
-	if err == nil && managerCA.Path != "" {
-		s.managerCA, err = pemfile.NewRenewable(managerCA.Authorities)
-	}
+	s, err := loadTLS(cert, key, clientCA, managerCA)
 	if err != nil {
 		e.errs = append(e.errs, err)
 	}
 	return s
+}
+
+// loadTLS reads the server's key pair and the optional CA files. Without managerCA, the manager port uses clientCA.
+func loadTLS(cert, key, clientCA, managerCA pemfile.File) (s tlsSettings, err error) {
+	s.pair, err = pemfile.NewRenewable(func(read pemfile.ReadFunc) (*tls.Certificate, error) { return pemfile.KeyPair(read, cert, key) })
+	if err != nil {
+		return s, err
+	}
+
+	if clientCA.Path != "" {
+		s.clientCA, err = pemfile.NewRenewable(clientCA.Authorities)
+		if err != nil {
+			return s, err
+		}
+	}
+
+	s.managerCA = s.clientCA
+	if managerCA.Path != "" {
+		s.managerCA, err = pemfile.NewRenewable(managerCA.Authorities)
+	}
+	return s, err
 }
 
 // port returns the TLS configuration for a listening port, or nil if TLS is disabled. If authorities is not nil,
