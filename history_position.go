@@ -149,7 +149,7 @@ func (h historyCheck) readWithLock(
 }
 
 // readPosition reads one event of $all at a checkpoint. If the server refuses, it reads elsewhere too. If that works,
-// the position is probably invalid, and the refusal is returned as rejection. A position past the end yields an empty
+// the position is probably invalid, and the rejection is returned as rejection. A position past the end yields an empty
 // page.
 func (h historyCheck) readPosition(
 	ctx context.Context, at Checkpoint, opts []ReadOption,

@@ -69,7 +69,7 @@ type randomRun struct {
 	steps         []string
 }
 
-func (r *randomRun) note(format string, args ...any) {
+func (r *randomRun) record(format string, args ...any) {
 	r.steps = append(r.steps, fmt.Sprintf(format, args...))
 }
 
@@ -92,7 +92,7 @@ func (r *randomRun) createGroup(name string) {
 	}
 	r.group, r.settings = name, s
 	r.settings.Where = eventstore.Filter{} // Update keeps it
-	r.note("create %+v, kind %d", s, kind)
+	r.record("create %+v, kind %d", s, kind)
 	if kind == 0 && r.stream != eventstore.AllStreams {
 		r.createAtTheMovingEnd(r.stream, name, s)
 		return
@@ -105,31 +105,31 @@ func (r *randomRun) step() {
 	switch n := r.rand.IntN(22); {
 	case n < 6:
 		count := 1 + r.rand.IntN(40)
-		r.note("append %d", count)
+		r.record("append %d", count)
 		r.append("jobs-é", count)
 		r.appended += int64(count)
 	case n < 13:
 		r.consume(1 + r.rand.IntN(50))
 	case n < 15:
-		r.note("leave")
+		r.record("leave")
 		r.leave()
 	case n < 16:
-		r.note("update")
+		r.record("update")
 		r.leave()
 		require.NoError(r, persistent.Update(ctx, r.client, r.stream, r.group, r.settings))
 	case n < 17:
-		r.note("restart")
+		r.record("restart")
 		r.leave()
 		r.restart()
 	case n < 18:
-		r.note("replay")
+		r.record("replay")
 		require.NoError(r, r.admin.ReplayParked(ctx, r.stream, r.group))
 	case n < 19:
 		before := r.rand.Int64N(r.appended + 1)
-		r.note("truncate before %d of %d", before, r.appended)
+		r.record("truncate before %d of %d", before, r.appended)
 		require.NoError(r, r.client.TruncateBefore(ctx, "jobs-é", before))
 	default:
-		r.note("pause")
+		r.record("pause")
 		time.Sleep(5 * time.Second)
 	}
 	time.Sleep(100 * time.Millisecond)
@@ -172,7 +172,7 @@ func (r *randomRun) consume(count int) {
 			require.NoError(r, m.Ack(r.Context()))
 		}
 	}
-	r.note("consume %s", did)
+	r.record("consume %s", did)
 }
 
 func (r *randomRun) leave() {
@@ -220,6 +220,6 @@ func (r *randomRun) sample() bool {
 		require.Positive(r, waiting, about)
 		require.False(r, g.OldestWaiting.Before(oldest), "the oldest is of %v; %s", oldest, about)
 	}
-	r.note("SAMPLE of %d", waiting)
+	r.record("SAMPLE of %d", waiting)
 	return !g.LagIsLowerBound()
 }

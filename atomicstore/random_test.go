@@ -36,7 +36,7 @@ func (p listProcess) request(ctx context.Context, a *attempt, validate func(cont
 		return validate(ctx, total{}.after(bids(past)...))
 	}, opts...)
 	a.state = total{}.after(bids(result.Events)...)
-	a.note(result.Stored)
+	a.record(result.Stored)
 	return err
 }
 
@@ -47,7 +47,7 @@ type foldedProcess struct {
 func (p foldedProcess) request(ctx context.Context, a *attempt, validate func(context.Context, total) error, opts []atomicstore.Option) error {
 	result, err := p.StoreAllIfValid(ctx, a.scope, a.events(), validate, opts...)
 	a.state = result.State
-	a.note(result.Stored)
+	a.record(result.Stored)
 	return err
 }
 
@@ -58,7 +58,7 @@ func (a *attempt) events() (events []LotEvent) {
 	return events
 }
 
-func (a *attempt) note(stored past) {
+func (a *attempt) record(stored past) {
 	a.stored = nil
 	for _, e := range stored {
 		a.stored = append(a.stored, e.Event.Number)
@@ -135,11 +135,11 @@ func (r *run) attempt(t *testing.T, rnd *rand.Rand, a *attempt) {
 	p := r.processes[n]
 	r.attempts = append(r.attempts, a)
 	r.mu.Unlock()
-	patience := time.Minute
+	timeout := time.Minute
 	if rnd.IntN(8) == 0 {
-		patience = time.Duration(rnd.IntN(20)) * time.Millisecond
+		timeout = time.Duration(rnd.IntN(20)) * time.Millisecond
 	}
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), timeout)
 	defer cancel()
 	var opts []atomicstore.Option
 	if a.id != "" {

@@ -160,7 +160,7 @@ func TestFailuresOfTheGossipCallAreTemporary(t *testing.T) {
 }
 
 // Some proxies begin each connection with the frame SETTINGS, whatever the client has sent.
-func TestAReplyInHTTP2ToHTTP1IsNoRefusal(t *testing.T) {
+func TestAReplyInHTTP2ToHTTP1IsNoRejection(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		dial := func(context.Context, string, string) (net.Conn, error) {
 			near, far := memnet.Pipe()

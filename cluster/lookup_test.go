@@ -15,7 +15,7 @@ import (
 // The resolver of Go ignores a cancellation while it waits for a name server. This one reads the SRV query and never answers.
 func TestAnUnansweredQueryDelaysNothing(t *testing.T) {
 	asked := make(chan struct{})
-	noteQuery := sync.OnceFunc(func() { close(asked) })
+	recordQuery := sync.OnceFunc(func() { close(asked) })
 	silent := &net.Resolver{PreferGo: true, Dial: func(context.Context, string, string) (net.Conn, error) {
 		client, nameServer := net.Pipe()
 		go func() {
@@ -24,7 +24,7 @@ func TestAnUnansweredQueryDelaysNothing(t *testing.T) {
 		}()
 		go func() {
 			_, _ = nameServer.Read(make([]byte, 4096))
-			noteQuery()
+			recordQuery()
 		}()
 		return client, nil
 	}}

@@ -343,18 +343,18 @@ func TestAllResultsOfDNSAreAsked(t *testing.T) {
 		w.serve("n1.example:30778", http.NotFound)
 		var lookedUp []string
 		var mu sync.Mutex
-		note := func(name string) {
+		record := func(name string) {
 			mu.Lock()
 			defer mu.Unlock()
 			lookedUp = append(lookedUp, name)
 		}
 		cfg := Config{
 			Lookup: func(_ context.Context, host string) ([]string, error) {
-				note(host)
+				record(host)
 				return []string{"10.0.0.1", "2001:db8::1"}, nil
 			},
 			LookupSRV: func(_ context.Context, name string) ([]*net.SRV, error) {
-				note(name)
+				record(name)
 				return []*net.SRV{{Target: "n1.example.", Port: 30778}}, nil
 			},
 		}

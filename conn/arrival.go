@@ -12,7 +12,7 @@ import (
 // it is alive. It is half of a server's default heartbeat timeout.
 const earlyReplyInterval = 500 * time.Millisecond
 
-// timedReader keeps a long download from being mistaken for a dead connection. As it reads the socket, it notes that
+// timedReader keeps a long download from being mistaken for a dead connection. As it reads the socket, it records that
 // the server is alive, and sends heartbeat replies to show that the client is too. Only the read loop uses it.
 type timedReader struct {
 	c          *Conn

@@ -217,8 +217,8 @@ func (c *Conn) terminateAfterReading(writeErr error) {
 	}
 }
 
-// write writes b to the socket in chunks, and notes when each one starts, so that a stalled write can be timed out. It
-// adds the byte count to the given counter, if there is one. It returns false if a write fails.
+// write writes b to the socket in chunks, and records when each one starts, so that a stalled write can be timed out.
+// It adds the byte count to the given counter, if there is one. It returns false if a write fails.
 func (c *Conn) write(b []byte, written *atomic.Int64) bool {
 	for len(b) > 0 {
 		n := min(len(b), writeChunk)

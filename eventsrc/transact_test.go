@@ -386,7 +386,7 @@ func TestTransactionsThatOnlyReadAKeyDoNotWaitForEachOther(t *testing.T) {
 	})
 }
 
-func TestARefusalIsConfirmedInOneRoundTrip(t *testing.T) {
+func TestARejectionIsConfirmedInOneRoundTrip(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		storage := eventsrc.On(distantServer(t)())
 		accounts := funded(t, storage, 1)

@@ -192,7 +192,7 @@ func TestSkippedEventsSurviveAMove(t *testing.T) {
 }
 
 // A second database under the same name looks like a rebuild.
-func TestTheWarningAboutVoidRecordsSaysHowToUndoThem(t *testing.T) {
+func TestTheWarningAboutObsoleteRecordsSaysHowToUndoThem(t *testing.T) {
 	bubbleWithLog(t, func(t *testing.T, _ *eventstoretest.Server, c *eventstore.Client, log *locked.Text) {
 		write(t, c, 0, 3)
 		cfg := listener.Config{Name: "l", Stream: "s", OnFailure: listener.RetryThenSkip(1)}
@@ -379,7 +379,7 @@ func TestAfterAMoveTwoSkippedEventsCanHaveTheSameLinkNumber(t *testing.T) {
 	})
 }
 
-func TestPickJudgesASkippedEventWhoseLinkIsGone(t *testing.T) {
+func TestPickDecidesOnASkippedEventWhoseLinkIsGone(t *testing.T) {
 	bubbleWithLinks(t, func(t *testing.T, _ *eventstoretest.Server, c *eventstore.Client) {
 		var model orders
 		cfg := listener.Config{Name: "l", Stream: "$ce-order", Store: newLeasedTxStore(), OnFailure: listener.RetryThenSkip(1)}

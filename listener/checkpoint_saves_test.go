@@ -119,7 +119,7 @@ func TestListenersDoNotShareTheDefaultName(t *testing.T) {
 	dir, memory := t.TempDir(), listener.MemoryStore()
 	for name, test := range map[string]struct {
 		first, second listener.Config
-		isRefused     bool
+		isRejected    bool
 	}{
 		"one store":         {listener.Config{Store: memory}, listener.Config{Store: memory}, true},
 		"one folder":        {listener.Config{Store: listener.FileStore(dir)}, listener.Config{Store: listener.FileStore(dir + "/")}, true},
@@ -138,7 +138,7 @@ func TestListenersDoNotShareTheDefaultName(t *testing.T) {
 				}
 				stop, second := start(t, build(test.first)), build(test.second)
 				err := start(t, second)()
-				if test.isRefused {
+				if test.isRejected {
 					require.ErrorIs(t, err, eventstore.ErrArgument)
 					require.ErrorContains(t, err, "give each read model its own Config.Name")
 				} else {

@@ -60,7 +60,7 @@ func TestACheckpointWithABadNoteIsRefused(t *testing.T) {
 	})
 }
 
-func TestTheStoredFormOfVoidRecords(t *testing.T) {
+func TestTheStoredFormOfObsoleteRecords(t *testing.T) {
 	bubble(t, func(t *testing.T, _ *eventstoretest.Server, c *eventstore.Client) {
 		for _, record := range []string{
 			`{"listener":"l","stream":"s","number":0,"attempts":1,"error":"before","at":"after C:10/P:10"}`,

@@ -80,7 +80,7 @@ func eachSkippingSource(t *testing.T, test func(t *testing.T, r *releases)) {
 }
 
 // A failure record is obsolete once the listener starts before its event.
-func TestARebuildMakesFailuresVoid(t *testing.T) {
+func TestARebuildInvalidatesFailures(t *testing.T) {
 	eachSkippingSource(t, func(t *testing.T, r *releases) {
 		r.run(r.failingFor(1, 2))
 		halfFixed := r.failingFor(2)
@@ -98,7 +98,7 @@ func TestARebuildMakesFailuresVoid(t *testing.T) {
 	})
 }
 
-func TestARecordWithoutItsCheckpointIsVoid(t *testing.T) {
+func TestARecordWithoutItsCheckpointIsObsolete(t *testing.T) {
 	eachSkippingSource(t, func(t *testing.T, r *releases) {
 		r.store.before = func() error {
 			if len(failures(t, r.client, "skipped-l")) == 2 {

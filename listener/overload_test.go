@@ -143,22 +143,22 @@ func TestOverloadedInstancesAllKeepWorking(t *testing.T) {
 // cuttable returns a client, and a function that keeps it from the server or lets it through again.
 func cuttable(t *testing.T, srv *eventstoretest.Server, opts ...eventstore.Option) (_ *eventstore.Client, cutOff func(bool)) {
 	t.Helper()
-	var isCutOff atomic.Bool
+	var isDisconnected atomic.Bool
 	c := srv.Client(t, append(opts, eventstore.WithDialer(func(ctx context.Context, network, address string) (net.Conn, error) {
-		if isCutOff.Load() {
+		if isDisconnected.Load() {
 			return nil, syscall.EHOSTUNREACH
 		}
 		return srv.Dial(ctx, network, address)
 	}))...)
 	return c, func(is bool) {
-		isCutOff.Store(is)
+		isDisconnected.Store(is)
 		if is {
 			srv.Cut()
 		}
 	}
 }
 
-func TestAnInstanceThatStaysCutOffAfterAnOutageGetsNoPartitions(t *testing.T) {
+func TestAnInstanceThatStaysDisconnectedAfterAnOutageGetsNoPartitions(t *testing.T) {
 	for _, row := range []struct{ partitions, recovers int }{{4, 0}, {4, 1}, {1, 0}, {1, 1}} {
 		withSteadyWrites(t, func(t *testing.T, s *overloadScenario) {
 			var pods [2]*listener.Listener
@@ -236,7 +236,7 @@ func TestTheCureGetsItsTurnWithAnotherLeaseTTL(t *testing.T) {
 	}
 }
 
-func TestAnInstanceThatIsCutOffOffersItsLeaseAgain(t *testing.T) {
+func TestAnInstanceThatIsDisconnectedOffersItsLeaseAgain(t *testing.T) {
 	withSteadyWrites(t, func(t *testing.T, s *overloadScenario) {
 		c, cutOff := cuttable(t, s.srv)
 		s.pod(c, 0, 0)
@@ -247,7 +247,7 @@ func TestAnInstanceThatIsCutOffOffersItsLeaseAgain(t *testing.T) {
 	})
 }
 
-func TestOnInitIsRareWhileAllInstancesAreCutOff(t *testing.T) {
+func TestOnInitIsRareWhileAllInstancesAreDisconnected(t *testing.T) {
 	bubble(t, func(t *testing.T, srv *eventstoretest.Server, _ *eventstore.Client) {
 		store := newLeasedTxStore()
 		var inits atomic.Int64
@@ -289,7 +289,7 @@ func TestALoneInstanceGetsTimeToWarmUp(t *testing.T) {
 
 // The old pod is left with three of six partitions. It keeps up with all of them but those in which its handler is slow.
 func TestTwoLaggingPartitionsAreAnOverload(t *testing.T) {
-	for lagging, stepsAside := range map[int]bool{1: false, 2: true} {
+	for lagging, shedsPartitions := range map[int]bool{1: false, 2: true} {
 		withSteadyWrites(t, func(t *testing.T, s *overloadScenario) {
 			cfg := holding()
 			cfg.Partitions = 6
@@ -315,8 +315,8 @@ func TestTwoLaggingPartitionsAreAnOverload(t *testing.T) {
 			faster := newOfKind(t, "plain", s.srv.Client(t), cfg, succeed)
 			keepRunning(t, faster)
 			time.Sleep(8 * time.Minute)
-			require.Equal(t, stepsAside, strings.Contains(s.log.String(), "leaves its partitions"), lagging)
-			require.Equal(t, stepsAside, catchUpWithin(t, faster, 2*time.Second) == nil, lagging)
+			require.Equal(t, shedsPartitions, strings.Contains(s.log.String(), "leaves its partitions"), lagging)
+			require.Equal(t, shedsPartitions, catchUpWithin(t, faster, 2*time.Second) == nil, lagging)
 		})
 	}
 }

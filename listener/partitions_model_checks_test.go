@@ -57,7 +57,7 @@ type modelPause struct {
 	called   time.Time
 }
 
-func (r *partitionRun) note(format string, args ...any) {
+func (r *partitionRun) record(format string, args ...any) {
 	r.t.Logf("%s %s", time.Now().Format("04:05.000"), fmt.Sprintf(format, args...))
 }
 
@@ -66,7 +66,7 @@ func (r *partitionRun) fail(format string, args ...any) {
 	defer r.findingsMu.Unlock()
 	if r.findings[format] == nil { // the later ones of a kind tend to follow from the first
 		r.findings[format] = fmt.Errorf(format, args...)
-		r.note("WRONG: %v", r.findings[format])
+		r.record("WRONG: %v", r.findings[format])
 	}
 }
 
@@ -81,8 +81,8 @@ func (r *partitionRun) written() []modelEvent {
 	return r.events
 }
 
-// noteLoss checks rows that are about to be removed.
-func (r *partitionRun) noteLoss(rows map[string]string) {
+// recordLoss checks rows that are about to be removed.
+func (r *partitionRun) recordLoss(rows map[string]string) {
 	r.checkRows(rows)
 	r.mu.Lock()
 	defer r.mu.Unlock()

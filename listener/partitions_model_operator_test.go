@@ -20,8 +20,8 @@ func (r *partitionRun) operate(name string, p *modelInstance, operation func(con
 		defer r.isOperating.Store(false)
 		ctx, cancel := context.WithTimeout(r.t.Context(), 3*modelTTL)
 		defer cancel()
-		r.note("%s of %s begins", name, p.name)
-		r.note("%s of %s has returned %v", name, p.name, operation(ctx, p))
+		r.record("%s of %s begins", name, p.name)
+		r.record("%s of %s has returned %v", name, p.name, operation(ctx, p))
 	})
 }
 
@@ -35,7 +35,7 @@ func (r *partitionRun) pauseAndResume(ctx context.Context, p *modelInstance) err
 	pause := &modelPause{p, time.Now()}
 	_, err := p.Pause(ctx)
 	if err == nil {
-		r.note("%s has paused", p.name)
+		r.record("%s has paused", p.name)
 		r.setPause(pause)
 		time.Sleep(3 * time.Second)
 		r.setPause(nil)
@@ -87,7 +87,7 @@ func (r *partitionRun) reset(ctx context.Context, p *modelInstance) error {
 }
 
 func (r *partitionRun) backUp() {
-	r.note("backup")
+	r.record("backup")
 	r.db.between(func() {
 		r.backup = r.db.data
 		r.isBackupOfReset = r.isResetting.Load()
@@ -100,9 +100,9 @@ func (r *partitionRun) restore() {
 	if !r.hasTransactions() || mayRemoveRecords {
 		return
 	}
-	r.note("restore")
+	r.record("restore")
 	r.db.between(func() {
-		r.noteLoss(r.db.data.values)
+		r.recordLoss(r.db.data.values)
 		r.wasRestoredWhole = r.wasRestoredWhole || firstEpoch(r.db.data.checkpoints["l"]) == 0
 		r.db.restores.Add(1)
 		r.db.data = r.backup

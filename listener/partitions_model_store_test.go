@@ -19,7 +19,7 @@ type plantedBug string
 
 const (
 	savesApart    plantedBug = "commits the rows before their checkpoint"
-	hidesSeats    plantedBug = "hides the other instances"
+	hidesMembers  plantedBug = "hides the other instances"
 	sharesLeases  plantedBug = "gives each instance its own leases"
 	loadsFurthest plantedBug = "answers a probe with the checkpoint of the furthest partition"
 )
@@ -59,7 +59,7 @@ type modelStore struct {
 // probeKey marks the context of CatchUp and WaitFor.
 type probeKey struct{}
 
-func isSeat(name string) bool { return strings.Contains(name, "/instance-") }
+func isMemberRecord(name string) bool { return strings.Contains(name, "/instance-") }
 
 // travel lets a request or a reply take a moment, so that other calls come between two of an instance.
 func (s modelStore) travel() { time.Sleep(time.Duration(s.run.luck.intN(10_000)) * time.Microsecond) }
@@ -68,7 +68,7 @@ func (s modelStore) Save(ctx context.Context, name string, at eventstore.Checkpo
 	s.travel()
 	startedAt := time.Now()
 	err := s.TxStore.Save(ctx, name, at)
-	if isSeat(name) && time.Since(startedAt) > modelTTL/2 {
+	if isMemberRecord(name) && time.Since(startedAt) > modelTTL/2 {
 		s.run.mu.Lock()
 		defer s.run.mu.Unlock()
 		s.run.lateMemberWrite = time.Now()
@@ -78,7 +78,7 @@ func (s modelStore) Save(ctx context.Context, name string, at eventstore.Checkpo
 
 func (s modelStore) Load(ctx context.Context, name string) (eventstore.Checkpoint, error) {
 	defer s.travel()
-	if s.run.bug == hidesSeats && isSeat(name) {
+	if s.run.bug == hidesMembers && isMemberRecord(name) {
 		return eventstore.Start, listener.ErrNoCheckpoint
 	}
 	at, err := s.TxStore.Load(ctx, name)
@@ -152,7 +152,7 @@ func (r *partitionRun) commitRows(stored, before, after map[string]string) error
 		return fmt.Errorf("%w: deadlock on the counter", listener.ErrStoreUnavailable)
 	}
 	if len(after) == 0 {
-		r.noteLoss(stored)
+		r.recordLoss(stored)
 	}
 	clear(stored)
 	maps.Copy(stored, after)

@@ -69,7 +69,7 @@ func (p *pod) crash() {
 	time.Sleep(time.Second)
 }
 
-// awaitReady is the readiness probe of the manual. It returns a refusal once that has lasted for a while.
+// awaitReady is the readiness probe of the manual. It returns a rejection once that has lasted for a while.
 //
 // It waits as long as the manual's Deployment does. A new pod that is stuck on a poison event returns the lease to the slow old pods,
 // and each of those gives way only once in ten minutes. That can happen more than once, because poison events keep arriving.

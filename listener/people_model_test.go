@@ -193,7 +193,8 @@ func mayRefuse(from, to *release) bool {
 	return isOtherKey || isOtherSplit
 }
 
-// rollOut replaces the pods as Kubernetes does with maxUnavailable: 0 and maxSurge: 1. After a refusal the team goes back.
+// rollOut replaces the pods as Kubernetes does with maxUnavailable: 0 and maxSurge: 1. After a rejection the team goes
+// back.
 func (m *people) rollOut(next *release) error {
 	old := m.current
 	next.isSlow.Store(false)
@@ -271,7 +272,7 @@ func (m *people) callMethod() error {
 	return nil
 }
 
-// patch writes the last event of each key again. A refusal must come before the first call of the handler.
+// patch writes the last event of each key again. A rejection must come before the first call of the handler.
 func (m *people) patch(ctx context.Context, l *listener.Listener) error {
 	calls := 0
 	_, err := l.RunPatch(ctx, listener.PatchConfig{}, func(ctx context.Context, e eventstore.ResolvedEvent) error {

@@ -68,7 +68,7 @@ func TestTheSaveProblemOfATransactionEndsWithTheOutage(t *testing.T) {
 	}
 }
 
-func TestAProblemThatAnotherInstanceHasSolvedDoesNotReturnWithTheLease(t *testing.T) {
+func TestAProblemThatAnotherInstanceHasClearedDoesNotReturnWithTheLease(t *testing.T) {
 	for problem, eventAfter := range map[string]time.Duration{"the checkpoint cannot be saved": 0, "the stream has no events": time.Minute} {
 		t.Run(problem, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -158,17 +158,17 @@ func TestAStandbySurvivesAFailedSubscriptionAtItsTakeover(t *testing.T) {
 		var got seen
 		active := newRunning(t, c, cfg, succeed)
 		standby := newRunning(t, srv.Client(t, eventstore.WithMaxAttempts(2)), cfg, got.handle)
-		var refusals atomic.Int32
+		var rejections atomic.Int32
 		recovers := srv.Intercept(func(f *eventstoretest.Frame) eventstoretest.Fault {
 			if f.Command != messages.SubscribeToStream {
 				return eventstoretest.Pass
 			}
-			refusals.Add(1)
+			rejections.Add(1)
 			return eventstoretest.TooBusy()
 		})
 		active.Stop()
 		time.Sleep(10 * time.Second)
-		require.GreaterOrEqual(t, refusals.Load(), int32(2))
+		require.GreaterOrEqual(t, rejections.Load(), int32(2))
 		recovers()
 		write(t, c, 0, 1)
 		requireHealthyAfter(t, time.Minute, standby)

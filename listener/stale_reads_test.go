@@ -75,7 +75,7 @@ func TestWaitForDoesNotTakeARestoreForTheReleaseOfAnEvent(t *testing.T) {
 }
 
 // The other instances would miss the new owner of the membership record for a moment, and with it a pause that it has asked for.
-func TestAnInstanceThatWasFrozenDoesNotVacateTheSeatOfAnother(t *testing.T) {
+func TestAnInstanceThatWasFrozenDoesNotVacateTheMemberRecordOfAnother(t *testing.T) {
 	withTeam(t, "tx", func(t *testing.T, m *team) {
 		db := newLeasedTxStore()
 		var isFrozen atomic.Bool

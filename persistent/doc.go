@@ -36,7 +36,7 @@
 //   - "message parked": the worker has parked a message. The server does not report those that it parks itself.
 //   - "a handler panicked while Run was stopping": a handler panicked after the context of Run was done. Its message is
 //     delivered again.
-//   - "a persistent subscription has ended": Run returns a final error, for example because the group was deleted.
+//   - "a persistent subscription has ended": Run returns a permanent error, for example because the group was deleted.
 //
 // # Memory
 //

@@ -16,7 +16,7 @@ import (
 	"github.com/goeventstore/eventstore/persistent"
 )
 
-func TestTroubleIsLogged(t *testing.T) {
+func TestFailuresAreLogged(t *testing.T) {
 	type consume func(ctx context.Context, c *eventstore.Client, s *persistent.Subscription) error
 	run := func(h func() error) consume {
 		return func(ctx context.Context, _ *eventstore.Client, s *persistent.Subscription) error {

@@ -78,7 +78,7 @@ func lossless(t *testing.T, r *rand.Rand) {
 			return finish("acked", nil)
 		}
 	}
-	var crew sync.WaitGroup
+	var wg sync.WaitGroup
 	for range 1 + random(3) {
 		c, err := eventstore.Connect(ctx, "tcp://server:1113", eventstore.WithDialer(f.network.Dial))
 		require.NoError(t, err)
@@ -90,7 +90,7 @@ func lossless(t *testing.T, r *rand.Rand) {
 		}
 		lifetime := time.Duration(random(60)+5) * time.Second
 		workers := 1 + random(4)
-		crew.Go(func() { // a consumer that leaves and joins again
+		wg.Go(func() { // a consumer that leaves and joins again
 			defer func() { _ = c.Close() }()
 			for ctx.Err() == nil {
 				g, err := persistent.Join(ctx, c, cfg)
@@ -120,7 +120,7 @@ func lossless(t *testing.T, r *rand.Rand) {
 	}
 	cancelled := ctx.Err()
 	cancel()
-	crew.Wait()
+	wg.Wait()
 	require.NoError(t, cancelled, "some events were not handled: %v", f)
 	for n := range int64(events) {
 		require.Contains(t, handled[n], f.done[int(n)], "event %d", n)

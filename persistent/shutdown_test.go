@@ -17,7 +17,7 @@ import (
 
 // A node that shuts down refuses acks and nacks with NotHandled, under the correlation id of the subscription.
 func TestAWorkerJoinsAgainAfterARefusedAnswer(t *testing.T) {
-	for _, refusal := range []eventstoretest.Fault{eventstoretest.NotReady(), eventstoretest.TooBusy()} {
+	for _, rejection := range []eventstoretest.Fault{eventstoretest.NotReady(), eventstoretest.TooBusy()} {
 		for _, answer := range []messages.Command{messages.PersistentSubscriptionAckEvents, messages.PersistentSubscriptionNakEvents} {
 			synctest.Test(t, func(t *testing.T) {
 				ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second) // less than the timeout of the message
@@ -30,7 +30,7 @@ func TestAWorkerJoinsAgainAfterARefusedAnswer(t *testing.T) {
 				var refused atomic.Bool
 				srv.Intercept(func(f *eventstoretest.Frame) eventstoretest.Fault {
 					if f.Command == answer && !refused.Swap(true) {
-						return refusal
+						return rejection
 					}
 					return eventstoretest.Pass
 				})

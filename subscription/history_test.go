@@ -78,10 +78,10 @@ func TestAnUnreadableLogIsNoChangedHistory(t *testing.T) {
 		defer func() { require.NoError(t, s.Close()) }()
 		drain(t, s)
 		write(t, c, "s", 3, 1)
-		refusal := messages.AllPage{Result: messages.ReadAllError, Error: "unavailable"}
+		rejection := messages.AllPage{Result: messages.ReadAllError, Error: "unavailable"}
 		remove := srv.Intercept(func(f *eventstoretest.Frame) eventstoretest.Fault {
 			if f.Command == messages.ReadAllEventsForward {
-				return eventstoretest.Answer(messages.ReadAllEventsForwardCompleted, refusal.AppendTo(refusal.AppendHead(nil)))
+				return eventstoretest.Answer(messages.ReadAllEventsForwardCompleted, rejection.AppendTo(rejection.AppendHead(nil)))
 			}
 			return eventstoretest.Pass
 		})

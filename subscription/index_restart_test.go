@@ -17,16 +17,16 @@ import (
 )
 
 // hideIndex makes the server deny that it has $idx-ce-a for a while, in its replies to one command.
-func hideIndex(srv *eventstoretest.Server, in messages.Command, d time.Duration) (refusals *atomic.Int32) {
-	refusals, until := new(atomic.Int32), time.Now().Add(d)
+func hideIndex(srv *eventstoretest.Server, in messages.Command, d time.Duration) (rejections *atomic.Int32) {
+	rejections, until := new(atomic.Int32), time.Now().Add(d)
 	srv.Intercept(func(f *eventstoretest.Frame) eventstoretest.Fault {
 		if f.Command != in || !bytes.Contains(f.Body, []byte("$idx-ce-a")) || time.Now().After(until) {
 			return eventstoretest.Pass
 		}
-		refusals.Add(1)
+		rejections.Add(1)
 		return eventstoretest.Replace(f.Command, bytes.ReplaceAll(f.Body, []byte("$idx-ce-a"), []byte("$idx-none")))
 	})
-	return refusals
+	return rejections
 }
 
 func TestAnIndexIsWaitedForAfterARestart(t *testing.T) {
@@ -46,10 +46,10 @@ func TestAnIndexIsWaitedForAfterARestart(t *testing.T) {
 
 				for number := 1; number < 3; number++ { // each restart has the whole time
 					srv.Cut()
-					refusals := hideIndex(srv, command, missing)
+					rejections := hideIndex(srv, command, missing)
 					write(t, c, "a-1", number, 1)
 					e, err := sub.Recv(ctx)
-					require.Positive(t, refusals.Load())
+					require.Positive(t, rejections.Load())
 					if missing == time.Hour {
 						require.ErrorIs(t, err, eventstore.ErrStreamNotFound)
 						require.ErrorContains(t, err, "missing for 20s")
@@ -78,10 +78,10 @@ func TestOpenWaitsForAnIndexOnlyAtAPosition(t *testing.T) {
 			}
 			return sub.Close()
 		}
-		refusals := hideIndex(srv, messages.FilteredSubscribeToStream, 40*time.Second)
+		rejections := hideIndex(srv, messages.FilteredSubscribeToStream, 40*time.Second)
 		require.ErrorIs(t, open(eventstore.Start, time.Minute), eventstore.ErrStreamNotFound)
 		require.ErrorIs(t, open(eventstore.End, time.Minute), eventstore.ErrStreamNotFound)
-		require.EqualValues(t, 2, refusals.Load())
+		require.EqualValues(t, 2, rejections.Load())
 
 		err = open(last.Checkpoint(), time.Second)
 		require.ErrorIs(t, err, context.DeadlineExceeded)

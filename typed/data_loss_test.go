@@ -55,7 +55,7 @@ func accepted[T any](t *testing.T, v T) T {
 	return back.F
 }
 
-func refusal[T any](v T) error { return registryOf[with[T]]().Encode(with[T]{v})[0].Err() }
+func rejection[T any](v T) error { return registryOf[with[T]]().Encode(with[T]{v})[0].Err() }
 
 type money struct{ cents int }
 
@@ -135,27 +135,27 @@ func TestAnEventThatWouldLoseContentIsRefused(t *testing.T) {
 		err  error
 		want string
 	}{
-		{refusal(money{5}), `encode event "e": the field F.cents` + lost + `export it, give its struct the methods MarshalJSON and UnmarshalJSON, or tag it json:"-"`},
-		{refusal(map[string][]*money{"a": {{}, {5}}}), "F[][].cents" + lost},
-		{refusal(struct{ agreed *bool }{new(bool)}), "F.agreed" + lost},
-		{refusal[any]([]any{money{5}}), "F[].cents" + lost},
-		{refusal[any](errors.New("text")), "F.s" + lost},
-		{refusal[fmt.Stringer](time.Second), "F" + lost},
-		{refusal(both{left{"a"}, right{"b"}}), "F.left.Name" + lost + "give it a key of its own"},
-		{refusal(shapes.Stamped{Time: time.Now(), Note: "a"}), "F.Note" + lost},
-		{refusal(forgetful{"5", "EUR"}), "F.currency" + lost},
-		{refusal(url.URL{User: url.User("ann")}), "F.User.username" + lost},
-		{refusal("a\xff"), "F" + lost + "it is not valid UTF-8"},
-		{refusal(map[string]int{"a\xff": 1}), "its key is not valid UTF-8"},
-		{refusal(map[string]cents{"a": 500}), "use a pointer"},
-		{refusal[any](*big.NewInt(5)), "use a pointer"},
-		{refusal(time.Now().In(time.FixedZone("LMT", 1172))), "use UTC"},
-		{refusal(math.NaN()), "NaN"},
+		{rejection(money{5}), `encode event "e": the field F.cents` + lost + `export it, give its struct the methods MarshalJSON and UnmarshalJSON, or tag it json:"-"`},
+		{rejection(map[string][]*money{"a": {{}, {5}}}), "F[][].cents" + lost},
+		{rejection(struct{ agreed *bool }{new(bool)}), "F.agreed" + lost},
+		{rejection[any]([]any{money{5}}), "F[].cents" + lost},
+		{rejection[any](errors.New("text")), "F.s" + lost},
+		{rejection[fmt.Stringer](time.Second), "F" + lost},
+		{rejection(both{left{"a"}, right{"b"}}), "F.left.Name" + lost + "give it a key of its own"},
+		{rejection(shapes.Stamped{Time: time.Now(), Note: "a"}), "F.Note" + lost},
+		{rejection(forgetful{"5", "EUR"}), "F.currency" + lost},
+		{rejection(url.URL{User: url.User("ann")}), "F.User.username" + lost},
+		{rejection("a\xff"), "F" + lost + "it is not valid UTF-8"},
+		{rejection(map[string]int{"a\xff": 1}), "its key is not valid UTF-8"},
+		{rejection(map[string]cents{"a": 500}), "use a pointer"},
+		{rejection[any](*big.NewInt(5)), "use a pointer"},
+		{rejection(time.Now().In(time.FixedZone("LMT", 1172))), "use UTC"},
+		{rejection(math.NaN()), "NaN"},
 	} {
 		require.ErrorContains(t, c.err, c.want)
 	}
 	// From Go 1.27 on, the decoder keeps an entry that it cannot read, so the error names the place inside of it.
-	require.Regexp(t, `the field F(\[\]\.abs)?`+lost, refusal(map[string]big.Int{"a": *big.NewInt(5)}))
+	require.Regexp(t, `the field F(\[\]\.abs)?`+lost, rejection(map[string]big.Int{"a": *big.NewInt(5)}))
 }
 
 func TestHarmlessDifferencesAreAccepted(t *testing.T) {

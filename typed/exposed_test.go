@@ -55,8 +55,8 @@ func TestPersonalDataThatCannotBeEncryptedAreRefused(t *testing.T) {
 		err  error
 		want string
 	}{
-		{refusal[any](card), inside},
-		{refusal(map[string]any{"a": []any{&card}}), inside},
+		{rejection[any](card), inside},
+		{rejection(map[string]any{"a": []any{&card}}), inside},
 		{encodeError(twice{&card, &card}), inside},
 		{encodeError(extra), inside},
 		{binary.Encode(with[any]{card})[0].Err(), inside},

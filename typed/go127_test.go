@@ -46,8 +46,8 @@ func TestNewMethodsAndTagsStoreNoPlaintext(t *testing.T) {
 	}{
 		"MarshalJSONTo":       {encodeError(greeting), otherKey},
 		"behind a pointer":    {encodeError(&greeting), otherKey},
-		"AppendText":          {refusal[any](appended{card}), inside},
-		"AppendText of a key": {refusal[any](map[appended]int{{card}: 1}), inside},
+		"AppendText":          {rejection[any](appended{card}), inside},
+		"AppendText of a key": {rejection[any](map[appended]int{{card}: 1}), inside},
 		"an embedded struct":  {encodeError(spread[fullName]{"7", fullName{"Ann", shapes.Secret}}), otherKey},
 		"an embedded map":     {encodeError(spread[map[string]int]{"7", map[string]int{"Name": 1, shapes.Secret: 1}}), otherKey},
 		"embedded JSON":       {encodeError(spread[jsontext.Value]{"7", jsontext.Value(`{"Name":1,"a":2}`)}), otherKey},
@@ -82,10 +82,10 @@ func TestNewMethodsAndTagsLoseNothing(t *testing.T) {
 	}
 	for name, err := range map[string]error{
 		"MarshalJSONTo":       encodeError(streamed{Person: "7", Write: func(ownJSON) map[string]any { return nil }}),
-		"UnmarshalJSONFrom":   refusal(dropped{"a"}),
-		"embed":               refusal(shadowed{1, with[int]{2}}),
-		"keys of any type":    refusal(map[any]int{1: 1, "1": 2}),
-		"AppendText of a key": refusal(map[numbered]money{{new(int)}: {5}}),
+		"UnmarshalJSONFrom":   rejection(dropped{"a"}),
+		"embed":               rejection(shadowed{1, with[int]{2}}),
+		"keys of any type":    rejection(map[any]int{1: 1, "1": 2}),
+		"AppendText of a key": rejection(map[numbered]money{{new(int)}: {5}}),
 	} {
 		t.Run(name, func(t *testing.T) { require.ErrorContains(t, err, "would not be read back from JSON") })
 	}
@@ -93,7 +93,7 @@ func TestNewMethodsAndTagsLoseNothing(t *testing.T) {
 	type formatted struct {
 		F []byte `json:",format:hex"`
 	}
-	require.ErrorContains(t, refusal(formatted{}), "unsupported `format` tag option")
+	require.ErrorContains(t, rejection(formatted{}), "unsupported `format` tag option")
 }
 
 // opaque is stored only through the new methods of its pointer.

@@ -145,7 +145,7 @@ type attempts struct {
 	unknown bool // some attempt may have been applied; only a 4xx reply proves that an attempt was not
 }
 
-// watch is a request option for the AWS client that notes whether any try of the request may have taken effect.
+// watch is a request option for the AWS client that records whether any try of the request may have taken effect.
 func (a *attempts) watch(o *dynamodb.Options) {
 	step := func(
 		ctx context.Context, in middleware.DeserializeInput, next middleware.DeserializeHandler,

@@ -104,14 +104,14 @@ func (p *program) deposit(t *testing.T, times int) (cents int64) {
 	return cents
 }
 
-// impatient is a connection with a short timeout for reads while Redis is suspended. At other times a busy machine
-// could miss that timeout.
-type impatient struct {
+// shortTimeoutConn is a connection with a short timeout for reads while Redis is suspended. At other times a busy
+// machine could miss that timeout.
+type shortTimeoutConn struct {
 	*net.UnixConn
 	suspended *atomic.Bool
 }
 
-func (c impatient) SetReadDeadline(deadline time.Time) error {
+func (c shortTimeoutConn) SetReadDeadline(deadline time.Time) error {
 	if c.suspended.Load() {
 		deadline = time.Now().Add(20 * time.Millisecond)
 	}
@@ -127,7 +127,7 @@ func TestOutages(t *testing.T) {
 		if err != nil {
 			return nil, err
 		}
-		return impatient{c.(*net.UnixConn), &suspended}, nil
+		return shortTimeoutConn{c.(*net.UnixConn), &suspended}, nil
 	}
 	options := func() *redis.Options {
 		return &redis.Options{Dialer: dial, DialerRetryTimeout: time.Millisecond, MaxRetries: -1}

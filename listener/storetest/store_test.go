@@ -173,12 +173,12 @@ func (s *store) Acquire(ctx context.Context, name, owner string, ttl time.Durati
 	mayReclaim := listener.MayReclaimLease(ctx) && s.fault != neverReclaims
 	mayReclaim = mayReclaim || s.fault == alwaysReclaims
 	l := &lease{store: s, name: name, ttl: ttl}
-	patience := long
+	timeout := long
 	if s.givesUp {
-		patience = ttl / 3
+		timeout = ttl / 3
 	}
 	for {
-		attempt, cancel := context.WithTimeout(ctx, patience)
+		attempt, cancel := context.WithTimeout(ctx, timeout)
 		err := s.change(attempt, name, func(r *row) error {
 			reclaims := mayReclaim && r.owner == owner
 			if time.Now().Before(r.expires) && !reclaims {

@@ -388,8 +388,8 @@ func TestACallWithoutAConnectionEndsItsSpan(t *testing.T) {
 	})
 }
 
-// A call whose reply is a refusal has succeeded as a call: the caller may expect the refusal.
-func TestARefusalInAnAnswerIsNoFailedCall(t *testing.T) {
+// A call whose reply is a rejection has succeeded as a call: the caller may expect the rejection.
+func TestARejectionInAnAnswerIsNoFailedCall(t *testing.T) {
 	r := record()
 	c := eventstoretest.Run(t, eventstoretest.InMemory()).Client(t, eventstore.WithHooks(r))
 	_, err := c.Append(t.Context(), "orders", 7, some(1))

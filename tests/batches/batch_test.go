@@ -280,7 +280,7 @@ func TestPendingCallsOutliveAPassword(t *testing.T) {
 	}
 }
 
-func TestARefusalReachesOnlyItsAppend(t *testing.T) {
+func TestARejectionReachesOnlyItsAppend(t *testing.T) {
 	for name, test := range map[string]func(t *testing.T, r *recorder){
 		"a wrong version": func(t *testing.T, r *recorder) {
 			r.succeeds(r.start(eventstore.Any, words("x")), 0)

@@ -197,7 +197,7 @@ func TestAGroupKeepsItsLastAcks(t *testing.T) {
 	})
 }
 
-func TestRefusalsSayWhy(t *testing.T) {
+func TestRejectionsSayWhy(t *testing.T) {
 	t.Parallel()
 	onServers(t, func(t *testing.T, w *world) {
 		_, err := w.grpc.StartTransaction(t.Context(), "a", es.Any)

@@ -28,7 +28,7 @@ func refuseAsEnvoy(p *grpcproxy.Proxy, code rpc.Code, message string, passed int
 	})
 }
 
-// A proxy's refusal says nothing about a stream or a user.
+// A proxy's rejection says nothing about a stream or a user.
 func TestNoStatusOfEnvoyMakesADeletedStreamLookNew(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -80,7 +80,7 @@ func TestEnvoyRefusesALargeAppend(t *testing.T) {
 	})
 }
 
-func TestAFailureOfTheProxyIsADoubt(t *testing.T) {
+func TestAFailureOfTheProxyMakesTheNodeUnverified(t *testing.T) {
 	t.Parallel()
 	for _, fail := range []func(*grpcproxy.Call){
 		func(c *grpcproxy.Call) { c.Refuse(int(rpc.Unknown), "") },

@@ -122,7 +122,7 @@ func (f *faultyLeader) createAndJoin(ctx context.Context) error {
 	return worker.Close() //nolint:contextcheck // it has no message to answer
 }
 
-func TestExceptionAfterARefusalDoesNotFailAppendStreams(t *testing.T) {
+func TestExceptionAfterARejectionDoesNotFailAppendStreams(t *testing.T) {
 	withFaultyLeader(t, "StreamsService/Append", func(t *testing.T, f *faultyLeader) {
 		transfer := func() error {
 			_, err := f.client.AppendStreams(t.Context(), []eventstore.StreamAppend{
@@ -142,7 +142,7 @@ func TestExceptionAfterARefusalDoesNotFailAppendStreams(t *testing.T) {
 	})
 }
 
-func TestExceptionAfterARefusalDoesNotFailCreateAndJoin(t *testing.T) {
+func TestExceptionAfterARejectionDoesNotFailCreateAndJoin(t *testing.T) {
 	withFaultyLeader(t, "PersistentSubscriptions/Create", func(t *testing.T, f *faultyLeader) {
 		placed := f.resign(t)
 		require.NoError(t, f.createAndJoin(t.Context()))
@@ -151,7 +151,7 @@ func TestExceptionAfterARefusalDoesNotFailCreateAndJoin(t *testing.T) {
 	})
 }
 
-func TestExceptionAfterARefusalLeavesAChangeOfAGroupUndecided(t *testing.T) {
+func TestExceptionAfterARejectionLeavesAChangeOfAGroupUndecided(t *testing.T) {
 	for method, change := range map[string]func(context.Context, *eventstore.Client) error{
 		"Create": func(ctx context.Context, c *eventstore.Client) error {
 			return persistent.Create(ctx, c, "orders", "shipping", persistent.DefaultSettings())
@@ -171,7 +171,7 @@ func TestExceptionAfterARefusalLeavesAChangeOfAGroupUndecided(t *testing.T) {
 	}
 }
 
-func TestExceptionWithoutARefusalIsReportedAtOnce(t *testing.T) {
+func TestExceptionWithoutARejectionIsReportedAtOnce(t *testing.T) {
 	withFaultyLeader(t, "PersistentSubscriptions/Create", func(t *testing.T, f *faultyLeader) {
 		f.breakVictim()
 		require.ErrorContains(t, f.createAndJoin(t.Context()), unhandledException)
@@ -179,7 +179,7 @@ func TestExceptionWithoutARefusalIsReportedAtOnce(t *testing.T) {
 	})
 }
 
-func TestExceptionThatLastsIsRepeatedOnceForEachRefusal(t *testing.T) {
+func TestExceptionThatLastsIsRepeatedOnceForEachRejection(t *testing.T) {
 	withFaultyLeader(t, "PersistentSubscriptions/Create", func(t *testing.T, f *faultyLeader) {
 		placed := f.resign(t)
 		f.nodes.Elect(f.first)

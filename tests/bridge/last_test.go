@@ -136,7 +136,8 @@ func (s *sentFrames) count(kind byte) (n int) {
 	return n
 }
 
-// The user may not read metadata, so the client asks with an append. Its refusal counts an event that reads still lack.
+// The user may not read metadata, so the client asks with an append. Its rejection counts an event that reads still
+// lack.
 func TestAnEventThatIsBeingCommittedDoesNotLookDeleted(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -78,7 +78,7 @@ func TestNoCallOutrunsTheProbe(t *testing.T) {
 	}
 }
 
-func TestAReplyThatFollowsADoubtWaitsForTheProbe(t *testing.T) {
+func TestAReplyOfAnUnverifiedNodeWaitsForTheProbe(t *testing.T) {
 	t.Parallel()
 	on261(t, func(t *testing.T, w *world) {
 		p := w.proxy(t, grpcproxy.Limits{})
@@ -98,7 +98,7 @@ func TestAReplyThatFollowsADoubtWaitsForTheProbe(t *testing.T) {
 	})
 }
 
-func TestTheResetOfACallThatNobodyReadsIsADoubt(t *testing.T) {
+func TestTheResetOfACallThatNobodyReadsMakesTheNodeUnverified(t *testing.T) {
 	t.Parallel()
 	on261(t, func(t *testing.T, w *world) {
 		p := w.proxy(t, grpcproxy.Limits{})
@@ -130,7 +130,7 @@ func TestCallsWaitUntilTheFirstProbeSucceeds(t *testing.T) {
 	})
 }
 
-func TestARefusedProbeClearsNoDoubt(t *testing.T) {
+func TestARejectedProbeDoesNotVerifyTheNode(t *testing.T) {
 	t.Parallel()
 	for _, status := range []int{http.StatusForbidden, http.StatusInternalServerError} {
 		on261(t, func(t *testing.T, w *world) {
@@ -148,7 +148,7 @@ func TestARefusedProbeClearsNoDoubt(t *testing.T) {
 	}
 }
 
-func TestAProbeThatCausesADoubtIsNotRepeatedWithoutAPause(t *testing.T) {
+func TestAProbeThatMakesTheNodeUnverifiedIsNotRepeatedWithoutAPause(t *testing.T) {
 	t.Parallel()
 	for name, test := range map[string]struct {
 		limits grpcproxy.Limits

@@ -120,7 +120,7 @@ func forOperations(t *testing.T, test func(t *testing.T, p *grpcproxy.Proxy, do 
 	}
 }
 
-func TestAPermanentRefusalEndsOnlyItsCall(t *testing.T) {
+func TestAPermanentRejectionEndsOnlyItsCall(t *testing.T) {
 	t.Parallel()
 	for status, want := range map[int]error{
 		http.StatusBadRequest: nil, http.StatusUnauthorized: es.ErrNotAuthenticated, http.StatusForbidden: es.ErrAccessDenied,
@@ -131,8 +131,9 @@ func TestAPermanentRefusalEndsOnlyItsCall(t *testing.T) {
 				testenv.FullLaneOnly(t)
 			}
 			forOperations(t, func(t *testing.T, p *grpcproxy.Proxy, do func() error) {
-				// If a request's body arrives after its refusal, the proxy resets the call, and the bridge probes the node. A refused
-				// probe would make the next call wait, which TestARefusedProbeClearsNoDoubt covers.
+				// If a request's body arrives after its rejection, the proxy resets the call, and the bridge probes the
+				// node. A refused probe would make the next call wait, which TestARejectedProbeDoesNotVerifyTheNode
+				// covers.
 				p.OnCall(func(c *grpcproxy.Call) {
 					if c.Method != callGossip && c.Method != callFeatures {
 						c.End(status)

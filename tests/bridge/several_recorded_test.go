@@ -206,15 +206,15 @@ func (s *recordedSession) check(t *testing.T, step string, results []es.WriteRes
 }
 
 // The client does not send these requests. If a server refuses another one in the same way, a repeat is useless.
-func TestAppendStreamsWithRecordedRefusalsOfSessions(t *testing.T) {
+func TestAppendStreamsWithRecordedRejectionsOfSessions(t *testing.T) {
 	t.Parallel()
-	refusals := 0
+	rejections := 0
 	for _, scenario := range []string{"malformed", "twice"} {
 		for _, s := range readSessions(t, "26.1.0", "v2-session-"+scenario) {
 			if s.outcome() != "BAD_REQUEST" && s.outcome() != "STREAM_ALREADY_IN_APPEND_SESSION" {
 				continue
 			}
-			refusals++
+			rejections++
 			synctest.Test(t, func(t *testing.T) {
 				_, err := appendParts(t, sessionNode(t, s.reply), part("a", es.Any, 1))
 				require.ErrorContains(t, err, strings.TrimSpace(s.Message))
@@ -222,18 +222,18 @@ func TestAppendStreamsWithRecordedRefusalsOfSessions(t *testing.T) {
 			})
 		}
 	}
-	require.Greater(t, refusals, 10)
+	require.Greater(t, rejections, 10)
 }
 
 // A leader that resigns may have stored the append that it refuses.
-func TestAppendStreamsWithTheRecordedRefusalOfAFollower(t *testing.T) {
+func TestAppendStreamsWithTheRecordedRejectionOfAFollower(t *testing.T) {
 	t.Parallel()
-	refusal := readSessions(t, "26.1.0-follower", "leader-headers")[0]
-	require.Equal(t, "NOT_LEADER_NODE", refusal.outcome())
+	rejection := readSessions(t, "26.1.0-follower", "leader-headers")[0]
+	require.Equal(t, "NOT_LEADER_NODE", rejection.outcome())
 	onSession(t, func(t *testing.T, w *world) {
 		c, calls := throughProxy(t, w, func(_ int64, store func()) *rpc.Status {
 			store()
-			return refusal.reply(scriptedCall{})
+			return rejection.reply(scriptedCall{})
 		})
 		parts := []es.StreamAppend{part("a", es.Any, 1), part("b", es.Any, 2)}
 		numbers, err := appendParts(t, c, parts...)

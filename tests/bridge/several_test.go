@@ -268,7 +268,7 @@ func TestAppendStreamsAfterALostReply(t *testing.T) {
 	}
 }
 
-func TestAppendStreamsInDoubt(t *testing.T) {
+func TestAppendStreamsWithAnUnknownOutcome(t *testing.T) {
 	t.Parallel()
 	timeout := rpc.NewStatus(rpc.DeadlineExceeded, "timeout")
 	onBothMethods(t, func(t *testing.T, w *world) { // the stream does not show whether it is stored

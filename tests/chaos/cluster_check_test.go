@@ -195,7 +195,7 @@ func (c idRecorder) AppendAsync(ctx context.Context, stream string, expected eve
 // findProblems returns a description of everything that is wrong in the history, or "".
 //
 // All appends must fit one order. A leader that is cut off does not know what the other nodes have stored, so its
-// refusals and the events that it returns may be out of date. Therefore a refused append must only have stored
+// rejections and the events that it returns may be out of date. Therefore a refused append must only have stored
 // nothing, and a read must return what the stream had at some time. Events that were rolled back may have been
 // confirmed, read and delivered before.
 func (h *clusterHistory) findProblems() string {

@@ -354,9 +354,9 @@ func runScenario(t *testing.T, s scenario, limit time.Duration, wrap func(faultn
 		s.prepare(t, direct)
 		line := wrap(srv)
 		faultnet.Report(t, line)
-		patient, stop := context.WithTimeout(t.Context(), time.Hour) // the line may break in several handshakes
+		longCtx, stop := context.WithTimeout(t.Context(), time.Hour) // the line may break in several handshakes
 		defer stop()
-		c, err := eventstore.Connect(patient, srv.DirectURL(), eventstore.WithDialer(line.Dial))
+		c, err := eventstore.Connect(longCtx, srv.DirectURL(), eventstore.WithDialer(line.Dial))
 		require.NoError(t, err)
 		defer func() { require.NoError(t, c.Close()) }()
 		ctx, cancel := context.WithTimeout(t.Context(), limit)

@@ -42,7 +42,7 @@ func (d *deposal) at(id int) *eventstore.Client {
 	return c
 }
 
-func (d *deposal) note(list *[]string, stream string) {
+func (d *deposal) record(list *[]string, stream string) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	*list = append(*list, stream)
@@ -105,7 +105,7 @@ func depose(t *testing.T, version string, grpc bool, fault func(*deposal), test 
 		require.NoError(t, err)
 		running.Go(func() {
 			for e, err := sub.Recv(ctx); err == nil; e, err = sub.Recv(ctx) {
-				d.note(&d.delivered, e.Event.Stream)
+				d.record(&d.delivered, e.Event.Stream)
 			}
 			_ = sub.Close()
 		})
@@ -116,7 +116,7 @@ func depose(t *testing.T, version string, grpc bool, fault func(*deposal), test 
 		for stream, write := range writes {
 			running.Go(func() {
 				if err := write(stream); err == nil {
-					d.note(&d.confirmed, stream)
+					d.record(&d.confirmed, stream)
 				} else {
 					assert.True(t, eventstore.MaybeApplied(err), "%s: %v", stream, err)
 				}

@@ -57,14 +57,14 @@ func TestALostLeadTakesEverythingAlong(t *testing.T) {
 			ExternalTcpAddress: &host, ExternalTcpPort: proto.Int32(int32(number)), HttpAddress: &host, HttpPort: proto.Int32(1),
 		})
 		require.NoError(t, err)
-		refusal, err := proto.Marshal(&pb.NotHandled{Reason: pb.NotHandled_NotLeader.Enum(), AdditionalInfo: info})
+		rejection, err := proto.Marshal(&pb.NotHandled{Reason: pb.NotHandled_NotLeader.Enum(), AdditionalInfo: info})
 		require.NoError(t, err)
 		var lost atomic.Bool
 		first.Intercept(func(f *eventstoretest.Frame) eventstoretest.Fault {
 			switch f.Command {
 			case messages.WriteEvents, messages.ConnectToPersistentSubscription, messages.ReadStreamEventsForward:
 				if lost.Load() {
-					return eventstoretest.Answer(messages.NotHandled, refusal)
+					return eventstoretest.Answer(messages.NotHandled, rejection)
 				}
 			}
 			return eventstoretest.Pass

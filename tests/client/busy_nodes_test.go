@@ -175,7 +175,7 @@ func (l *secureLink) gossip(t *testing.T) *cluster.Gossip {
 	return g
 }
 
-func TestCallersShareOneSurveyOfAMajorityOfBusyNodes(t *testing.T) {
+func TestCallersShareOneGossipRoundOfAMajorityOfBusyNodes(t *testing.T) {
 	overSecureLinks(t, func(t *testing.T, l *secureLink) {
 		g := l.gossip(t)
 		l.handshakes.Store(0)

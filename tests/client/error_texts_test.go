@@ -14,8 +14,8 @@ import (
 )
 
 func TestNoNameBreaksTheLineOfAnError(t *testing.T) {
-	refusal := &eventstore.ServerError{Command: messages.BadRequest, Message: "invalid name a\nb"}
-	err := &eventstore.OpError{Op: "get user a\nb", Stream: "a\nb", Err: refusal}
+	rejection := &eventstore.ServerError{Command: messages.BadRequest, Message: "invalid name a\nb"}
+	err := &eventstore.OpError{Op: "get user a\nb", Stream: "a\nb", Err: rejection}
 	require.NotContains(t, err.Error(), "\n")
 	require.Equal(t, 3, strings.Count(err.Error(), `a\nb`))
 }

@@ -191,12 +191,12 @@ func TestOpenDoesNotRepeatUnsafeRequests(t *testing.T) {
 	})
 }
 
-func TestFirstRecvReturnsARefusal(t *testing.T) {
-	refusals := []struct {
+func TestFirstRecvReturnsARejection(t *testing.T) {
+	rejections := []struct {
 		command messages.Command
 		is      error
 	}{{messages.NotAuthenticated, eventstore.ErrNotAuthenticated}, {messages.BadRequest, nil}}
-	for _, a := range refusals {
+	for _, a := range rejections {
 		t.Run(a.command.String(), func(t *testing.T) {
 			play(t, func(p *scripted.Peer) {
 				p.Send(a.command, p.Want(messages.SubscribeToStream).ID, "no")

@@ -526,9 +526,9 @@ func TestCloseEndsThePauseOfACall(t *testing.T) {
 	})
 }
 
-// A node that is not the leader refuses several calls. After the first refusal the client connects to the leader. The
-// other refusals arrive later on the old connection, and their calls are repeated without a pause.
-func TestRefusalOnTheOldConnectionCausesNoPause(t *testing.T) {
+// A node that is not the leader refuses several calls. After the first rejection the client connects to the leader. The
+// other rejections arrive later on the old connection, and their calls are repeated without a pause.
+func TestRejectionOnTheOldConnectionCausesNoPause(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := playNodes(t, "n1", "n2")
 		p.elect("n1")

@@ -142,7 +142,7 @@ func TestAPatternSelectsTheSameEventsWhoeverAppliesIt(t *testing.T) {
 func TestALookaheadIsPassedToTheServer(t *testing.T) {
 	onKinds(t, "tcp grpc", func(t *testing.T, kind string) {
 		c := patternClient(t, kind, patternTypes...)
-		_, err := readTypes(t, c, eventstore.EventTypeRegexp(`\Qa\E`)) // its refusal does not mean that the server cannot filter
+		_, err := readTypes(t, c, eventstore.EventTypeRegexp(`\Qa\E`)) // its rejection does not mean that the server cannot filter
 		require.NoError(t, err)
 		got, err := readTypes(t, c, lookahead)
 		require.NoError(t, err)

@@ -25,7 +25,7 @@ type hookLog struct {
 	lines []string
 }
 
-func (w *hookLog) note(format string, args ...any) {
+func (w *hookLog) record(format string, args ...any) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.lines = append(w.lines, fmt.Sprintf(format, args...))
@@ -40,26 +40,26 @@ func (w *hookLog) take() []string {
 	return lines
 }
 
-func (w *hookLog) OnDial(i eventstore.DialInfo)       { w.note("dial %s %v: %v", i.Addr, i.Took, i.Err) }
-func (w *hookLog) OnConnect(i eventstore.ConnectInfo) { w.note("connect %s", i.Addr) }
+func (w *hookLog) OnDial(i eventstore.DialInfo)       { w.record("dial %s %v: %v", i.Addr, i.Took, i.Err) }
+func (w *hookLog) OnConnect(i eventstore.ConnectInfo) { w.record("connect %s", i.Addr) }
 func (w *hookLog) OnDisconnect(i eventstore.DisconnectInfo) {
-	w.note("disconnect %s: %v", i.Addr, i.Err)
+	w.record("disconnect %s: %v", i.Addr, i.Err)
 }
-func (w *hookLog) OnCallStart(i eventstore.CallStartInfo) { w.note("start %s", i.Command) }
+func (w *hookLog) OnCallStart(i eventstore.CallStartInfo) { w.record("start %s", i.Command) }
 func (w *hookLog) OnCallEnd(i eventstore.CallEndInfo) {
-	w.note("end %s at %s, attempts %d, sent %d, received %d, %v: %v", i.Command, i.Addr, i.Attempts, i.Sent, i.Received, i.Took, i.Err)
+	w.record("end %s at %s, attempts %d, sent %d, received %d, %v: %v", i.Command, i.Addr, i.Attempts, i.Sent, i.Received, i.Took, i.Err)
 }
 
 func (w *hookLog) OnHeartbeat(i eventstore.HeartbeatInfo) {
-	w.note("heartbeat %s %v", i.Addr, i.RoundTrip)
+	w.record("heartbeat %s %v", i.Addr, i.RoundTrip)
 }
 
 func (w *hookLog) OnRetry(i eventstore.RetryInfo) {
-	w.note("retry %s after %d and %v: %v", i.Command, i.Attempt, i.After, i.Err)
+	w.record("retry %s after %d and %v: %v", i.Command, i.Attempt, i.After, i.Err)
 }
 
 func (w *hookLog) OnLateFrame(i eventstore.LateFrameInfo) {
-	w.note("late %s %s %d", i.Addr, i.Command, i.Bytes)
+	w.record("late %s %s %d", i.Addr, i.Command, i.Bytes)
 }
 
 // The hooks are called in this order, from the first attempt to connect to the end of a call.

@@ -18,7 +18,7 @@ import (
 	"github.com/goeventstore/eventstore/internal/testkit/grpcproxy"
 )
 
-// Only the caller's own deadline is final. That of a dial must not make an outage look like it.
+// Only the caller's own deadline is a permanent error. That of a dial must not make an outage look like it.
 
 var errSilent = errors.New("the address is silent")
 

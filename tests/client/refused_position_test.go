@@ -24,11 +24,11 @@ func refusedPage(reply messages.Command, result messages.ReadAllResult, text str
 
 // refusedPosition is a server that refuses the position of an event, until accept is called.
 type refusedPosition struct {
-	server *eventstoretest.Server
-	log    history.Stream
-	mark   history.Fingerprint
-	reads  atomic.Int64
-	accept func()
+	server      *eventstoretest.Server
+	log         history.Stream
+	fingerprint history.Fingerprint
+	reads       atomic.Int64
+	accept      func()
 }
 
 func refusePosition(t *testing.T, result messages.ReadAllResult) *refusedPosition {
@@ -40,7 +40,7 @@ func refusePosition(t *testing.T, result messages.ReadAllResult) *refusedPositio
 	require.NoError(t, err)
 	_, err = c.Append(t.Context(), "later", eventstore.Any, numbered(1))
 	require.NoError(t, err)
-	r.log, r.mark = history.Stream{Client: c, Name: eventstore.AllStreams}, history.After(&e).Fingerprint
+	r.log, r.fingerprint = history.Stream{Client: c, Name: eventstore.AllStreams}, history.After(&e).Fingerprint
 	r.accept = r.server.Intercept(func(f *eventstoretest.Frame) eventstoretest.Fault {
 		var m messages.AllRead
 		if f.Command != messages.ReadAllEventsForward || m.Decode(f.Body) != nil || m.Commit != e.Position.Commit {
@@ -58,7 +58,7 @@ func (r *refusedPosition) expect(t *testing.T, want history.CheckResult) {
 	var group sync.WaitGroup
 	for range 8 {
 		group.Go(func() {
-			got, err := r.log.Check(t.Context(), r.mark)
+			got, err := r.log.Check(t.Context(), r.fingerprint)
 			assert.Equal(t, want, got, "error: %v", err)
 		})
 	}
@@ -82,12 +82,12 @@ func TestChecksOfAnInvalidPositionShareFiveReadsForAMinute(t *testing.T) {
 	}
 }
 
-func TestChecksThatEndEarlyShareTheirRefusals(t *testing.T) {
+func TestChecksThatEndEarlyShareTheirRejections(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := refusePosition(t, messages.ReadAllError)
 		for range 3 {
 			ctx, cancel := context.WithTimeout(t.Context(), 160*time.Millisecond)
-			_, err := r.log.Check(ctx, r.mark)
+			_, err := r.log.Check(ctx, r.fingerprint)
 			cancel()
 			require.ErrorIs(t, err, context.DeadlineExceeded)
 		}

@@ -45,7 +45,7 @@ type peer struct {
 	last uint64        // the last correlation id, which is a number
 	own  uint64        // the first half of the correlation ids, so that they differ between peers
 	eventIDs
-	bridged bool // a bridge translates the frames to gRPC, and has its own messages for refusals
+	bridged bool // a bridge translates the frames to gRPC, and has its own messages for rejections
 
 	mu      sync.Mutex
 	arrived []timedFrame

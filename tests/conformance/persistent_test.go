@@ -396,10 +396,10 @@ func TestPersistentCompeting(t *testing.T) {
 			var mu sync.Mutex
 			var handled []int64
 			by := make([]int, members)
-			var crew sync.WaitGroup
+			var wg sync.WaitGroup
 			for i := range members {
 				g := joinGroup(t, srv.Client(t), persistent.Config{Stream: stream, Group: group, Window: 16})
-				crew.Go(func() {
+				wg.Go(func() {
 					err := g.Run(ctx, 2, func(_ context.Context, m *persistent.Message) error {
 						mu.Lock()
 						defer mu.Unlock()
@@ -419,7 +419,7 @@ func TestPersistentCompeting(t *testing.T) {
 				_, err := client.Append(testContext(t), stream, eventstore.ExpectedVersion(i-1), numbered(i, 100))
 				require.NoError(t, err)
 			}
-			crew.Wait()
+			wg.Wait()
 			slices.Sort(handled)
 			for i, n := range handled {
 				require.EqualValues(t, i, n)

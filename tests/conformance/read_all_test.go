@@ -311,7 +311,7 @@ func TestReadAllIsDenied(t *testing.T) {
 		require.Equal(t, messages.ReadAllAccessDenied, p.allAs(messages.AllRead{Count: 1, Backward: backward}, "ops", "changeit").GetResult())
 		page := p.allAs(messages.AllRead{Commit: 5, Prepare: 7, Count: 1, Backward: backward})
 		require.Equal(t, messages.ReadAllAccessDenied, page.GetResult())
-		if since(t, "20.10") { // the refusal is the same for all positions
+		if since(t, "20.10") { // the rejection is the same for all positions
 			require.Equal(t, textDenied(t), page.GetError())
 			require.Equal(t, logPosition{-1, -1}, beginOf(page))
 			require.Equal(t, messages.ReadAllAccessDenied, p.allAs(messages.AllRead{Commit: -2, Count: 1, Backward: backward}).GetResult())

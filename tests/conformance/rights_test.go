@@ -357,14 +357,14 @@ func TestDefaultAccessLists(t *testing.T) {
 	l.mayAll(p, user, everybody, map[string][]string{"$d": {"somebody", "admin"}})
 	l.mayAll(p, system, adminAlone, map[string][]string{"$r": {"ops", "somebody", "admin"}})
 	l.mayAll(p, own, everybody, map[string][]string{"$d": {"ops", "admin"}})
-	for _, void := range []string{
+	for _, invalid := range []string{
 		"{}", "no JSON", `{"$userStreamAcl":null}`, `{"$systemStreamAcl":{"$r":"$all"},"$userStreamAcl":5}`,
 		`{"$userStreamAcl":{"$d":[],"$x":[]}}`,
 	} {
 		set(lists)
-		set(void)
-		require.False(t, deniedDelete(p, user), void)
-		require.True(t, deniedForward(p, system), void)
+		set(invalid)
+		require.False(t, deniedDelete(p, user), invalid)
+		require.True(t, deniedForward(p, system), invalid)
 	}
 	set(lists + "text behind it")
 	require.True(t, deniedDelete(p, user))

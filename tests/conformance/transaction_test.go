@@ -103,7 +103,7 @@ const (
 	textDeleted = "Stream is deleted."
 )
 
-// textDenied returns the message of a refusal because of a missing permission.
+// textDenied returns the message of a rejection because of a missing permission.
 func textDenied(tb testing.TB) string {
 	tb.Helper()
 	if since(tb, "20.10") {

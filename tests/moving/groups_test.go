@@ -177,9 +177,9 @@ func (w *world) addLateGroups(ctx context.Context, _ string) error {
 	return errors.Join(err, w.add(ctx, "account-0"))
 }
 
-// consume handles some messages of a group. If it is patient, it waits for the first one and parks it.
-func (w *world) consume(ctx context.Context, random *rand.Rand, g group, patient bool) error {
-	ctx, cancel := context.WithTimeout(ctx, patience)
+// consume handles some messages of a group. With waitsForFirst, it waits for the first one and parks it.
+func (w *world) consume(ctx context.Context, random *rand.Rand, g group, waitsForFirst bool) error {
+	ctx, cancel := context.WithTimeout(ctx, hangTimeout)
 	defer cancel()
 	sub, err := g.join(ctx, w.node, 10)
 	if errors.Is(err, eventstore.ErrStreamDeleted) {
@@ -194,17 +194,17 @@ func (w *world) consume(ctx context.Context, random *rand.Rand, g group, patient
 	}
 	for i := range count {
 		wait := 10 * time.Millisecond
-		if i == 0 && patient {
-			wait = patience
+		if i == 0 && waitsForFirst {
+			wait = hangTimeout
 		}
 		limited, cancel := context.WithTimeout(ctx, wait)
 		m, err := sub.Recv(limited)
 		cancel()
 		switch {
-		case errors.Is(err, context.DeadlineExceeded) && wait < patience, errors.Is(err, eventstore.ErrStreamDeleted):
+		case errors.Is(err, context.DeadlineExceeded) && wait < hangTimeout, errors.Is(err, eventstore.ErrStreamDeleted):
 			return nil
 		case err != nil:
-		case (wait == patience || random.IntN(8) == 0) && (m.Event == nil || !strings.Contains(m.Event.Stream+string(m.Event.Data), cutRest)):
+		case (wait == hangTimeout || random.IntN(8) == 0) && (m.Event == nil || !strings.Contains(m.Event.Stream+string(m.Event.Data), cutRest)):
 			err = m.Nack(ctx, persistent.ActionPark, fmt.Sprint("reason ", i))
 		default:
 			err = m.Ack(ctx)
@@ -331,6 +331,6 @@ func TestACopyRefusesAGroupUntilItsReplayedMessagesAreFinished(t *testing.T) {
 	require.Eventually(t, func() bool {
 		current, err := groupconfig.Current(ctx, source.grpc, g.stream, g.name)
 		return err == nil && current.Unfinished == 0
-	}, patience, time.Millisecond)
+	}, hangTimeout, time.Millisecond)
 	require.NoError(t, command(t).start(t, args...).wait())
 }

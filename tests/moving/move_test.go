@@ -262,7 +262,7 @@ func (r *run) awaitRound(p *process) error {
 // relay, or in the node's queue of writes, which a refused append has to pass too.
 func (r *run) awaitLastWrites() {
 	r.t.Helper()
-	require.Eventually(r.t, func() bool { return r.to.serving.Load() == 0 }, patience, time.Millisecond)
+	require.Eventually(r.t, func() bool { return r.to.serving.Load() == 0 }, hangTimeout, time.Millisecond)
 	_, err := r.target.tcp.AppendOne(r.t.Context(), "never_written", eventstore.StreamExists, newEvent())
 	require.ErrorIs(r.t, err, eventstore.ErrWrongExpectedVersion)
 }

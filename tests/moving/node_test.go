@@ -108,7 +108,7 @@ func startNode(t *testing.T, config nodeConfig) *node {
 	t.Cleanup(n.close)
 	options := func(p protocol) []eventstore.Option {
 		return []eventstore.Option{
-			eventstore.WithDialer(n.dialer(p)), eventstore.WithTimeout(patience),
+			eventstore.WithDialer(n.dialer(p)), eventstore.WithTimeout(hangTimeout),
 			eventstore.WithBackoff(func() backoff.BackOff { return backoff.NewConstantBackOff(20 * time.Millisecond) }),
 		}
 	}

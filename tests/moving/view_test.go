@@ -265,7 +265,7 @@ func (v *view) readGroups(ctx context.Context) error {
 
 // readGroup receives the messages of a group up to the event that addEnd has written, and then replays its parked messages.
 func (v *view) readGroup(ctx context.Context, g group) error {
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithTimeout(ctx, hangTimeout)
 	defer cancel()
 	var parked []string
 	for r, err := range v.tcp.ReadStream(ctx, g.parked(), eventstore.Start, eventstore.RawLinks()) {

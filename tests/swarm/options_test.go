@@ -128,7 +128,7 @@ var choices = []choice{
 	onOrOff(drifting("callbacks", func(p *process, _ *rand.Rand) {
 		p.cfg.OnInit = func(ctx context.Context) error { return pause.For(ctx, ms(p.roll("callbacks", 2000))) }
 		p.cfg.OnCaughtUp = func(ctx context.Context) { _ = pause.For(ctx, ms(p.roll("callbacks", 2000))) }
-		p.cfg.OnNotice = func(n subscription.Notice) { p.note("%v, %v", n, p.listener.Status().State) }
+		p.cfg.OnNotice = func(n subscription.Notice) { p.record("%v, %v", n, p.listener.Status().State) }
 	})),
 	inShare(0.11, option{
 		name: "CallOptions", allowed: without("StreamStore"), // which has no credentials

@@ -101,7 +101,7 @@ func (o *oracle) find(got es.ResolvedEvent) *event {
 	return o.events[must(strconv.Atoi(string(got.Event.Metadata)))]
 }
 
-func (o *oracle) noteStored(count int) {
+func (o *oracle) recordStored(count int) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	for _, e := range o.events[len(o.events)-count:] {
@@ -109,15 +109,15 @@ func (o *oracle) noteStored(count int) {
 	}
 }
 
-func (o *oracle) noteFailure(e *event) {
+func (o *oracle) recordFailure(e *event) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	e.maySkip = givesUp(o.plan)
 }
 
-// noteRemoved excuses the present events of a stream. But $all keeps them until a scavenge, unless the listener has
+// recordRemoved excuses the present events of a stream. But $all keeps them until a scavenge, unless the listener has
 // set them aside and reads them again from their stream.
-func (o *oracle) noteRemoved(stream string) {
+func (o *oracle) recordRemoved(stream string) {
 	if o.source.stream == es.AllStreams && !o.has("scavenge", "hold", "skip", "park") {
 		return
 	}

@@ -165,7 +165,7 @@ func (p *process) runListener() {
 		p.wasStopped.Store(false)
 		p.wasStandby.Store(false)
 		err := p.listener.Run(p.life)
-		p.note("Run has returned %v", err)
+		p.record("Run has returned %v", err)
 		if !p.mayEndWith(err) {
 			p.trace.fail("Run ends: %s gets %v", p.name, err)
 		}
@@ -181,9 +181,9 @@ func (p *process) runFanout() {
 		ctx, cancel := context.WithTimeout(p.life, cmp.Or(ms(p.roll("flakyFanout", 8000)), time.Hour))
 		p.cancelFanout.Store(&cancel)
 		if !p.is(noFanout) {
-			p.note("the fan-out starts")
+			p.record("the fan-out starts")
 			err := p.cfg.Fanout.Run(ctx)
-			p.note("the fan-out has returned %v", err)
+			p.record("the fan-out has returned %v", err)
 		}
 		cancel()
 		_ = pause.For(p.life, 100*time.Millisecond)
@@ -260,7 +260,7 @@ func (p *process) handle(ctx context.Context, t *tx, got es.ResolvedEvent) error
 		return err
 	}
 	if t == nil {
-		p.note("applies %v", e)
+		p.record("applies %v", e)
 		p.oracle.commit(&tx{added: []*event{e}})
 	} else {
 		t.added = append(t.added, e)
@@ -279,15 +279,15 @@ func (p *process) failOn(ctx context.Context, e *event) error {
 	if err == nil && !isPoison {
 		return nil
 	}
-	p.note("fails on %v", e)
-	p.oracle.noteFailure(e)
+	p.record("fails on %v", e)
+	p.oracle.recordFailure(e)
 	if errors.Is(err, errPanic) {
 		panic(err)
 	}
 	return errEvent
 }
 
-func (p *process) note(format string, args ...any) { p.trace.note(p.name+" "+format, args...) }
+func (p *process) record(format string, args ...any) { p.trace.record(p.name+" "+format, args...) }
 
 // Write adds the log of the library to the trace.
 func (p *process) Write(line []byte) (int, error) {
@@ -295,7 +295,7 @@ func (p *process) Write(line []byte) (int, error) {
 	if strings.Contains(text, "a listener is waiting") {
 		p.wasStandby.Store(true)
 	}
-	p.note("%.400s", text)
+	p.record("%.400s", text)
 	return len(line), nil
 }
 

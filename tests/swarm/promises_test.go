@@ -155,7 +155,7 @@ func (w *world) rows() listener.Rows[*tx] {
 // checkRecovery requires a healthy listener within three minutes after the faults: first without a further write, which
 // could wake it up, and then after one.
 func (w *world) checkRecovery() {
-	w.trace.note("THE FAULTS END")
+	w.trace.record("THE FAULTS END")
 	for i := range w.pods {
 		if w.isSplit.Load() && w.podAt(i).cfg.Partitions == 0 {
 			w.podAt(i).exit() // the rollout ends
@@ -183,7 +183,7 @@ func (p *process) checkHealth() error {
 	defer cancel()
 	err := p.catchUp(ctx)
 	if err != nil && strings.Contains(err.Error(), "call Reset again") {
-		p.note("Reset again: %v", p.reset(context.Background()))
+		p.record("Reset again: %v", p.reset(context.Background()))
 	}
 	if err == nil && givesUp(p.plan) {
 		_, err = p.listener.ReplayFailed(ctx)

@@ -67,7 +67,7 @@ func (db *database) commit(by *process, name string, r record, t *tx, failovers 
 		return errDatabase
 	}
 	if len(t.added) > 0 || t.deleted != "" {
-		by.note("commits %s %v: deletes %q, adds %v", name, r.at, t.deleted, t.added)
+		by.record("commits %s %v: deletes %q, adds %v", name, r.at, t.deleted, t.added)
 	}
 	old, undoRows := db.records[name], db.oracle.commit(t)
 	db.records[name] = r

@@ -14,7 +14,7 @@ type trace struct {
 	finding string // "RULE: DETAILS"
 }
 
-func (t *trace) note(format string, args ...any) {
+func (t *trace) record(format string, args ...any) {
 	line := time.Now().Format("04:05.000 ") + fmt.Sprintf(format, args...)
 	t.mu.Lock()
 	defer t.mu.Unlock()

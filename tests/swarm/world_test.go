@@ -135,7 +135,7 @@ func (w *world) run() {
 
 func (w *world) take(s step, acting *sync.WaitGroup) {
 	p := w.podAt(s.number)
-	p.note("STEP %v", s)
+	p.record("STEP %v", s)
 	ctx, cancel := context.WithTimeout(w.storm, s.lasts)
 	acting.Go(func() {
 		defer cancel()
@@ -144,7 +144,7 @@ func (w *world) take(s step, acting *sync.WaitGroup) {
 	acting.Go(func() {
 		defer cancel()
 		err := actionNamed[s.action].do(ctx, p, s.number)
-		p.note("%s has ended: %v", s.action, err)
+		p.record("%s has ended: %v", s.action, err)
 	})
 	time.Sleep(time.Microsecond) // the action begins first
 	w.write(w.random(s.number, s.lasts), s.writes, 0)
@@ -190,7 +190,7 @@ func (w *world) write(r *rand.Rand, count int, failFor time.Duration) {
 		for w.append(stream, expected, batch) != nil {
 			time.Sleep(time.Second)
 		}
-		w.oracle.noteStored(len(batch))
+		w.oracle.recordStored(len(batch))
 	}
 }
 

@@ -155,7 +155,7 @@ func TestALayoutAdmitsItsEpochs(t *testing.T) {
 	require.False(t, layout{}.Admits(state{Layout: in}))
 }
 
-func TestTheStoredFormOfASeat(t *testing.T) {
+func TestTheStoredFormOfAMemberRecord(t *testing.T) {
 	const text = `at 7 with {"id":"4f2a","ttlMilliseconds":15000,"partitions":[2,0],"offers":[1],"paused":true,"handled":9}`
 	want := checkpoints.Seat{ID: "4f2a", TTL: 15000, Partitions: []int{2, 0}, Offers: []int{1}, IsPaused: true, Handled: 9}
 	require.Equal(t, text, want.Encode(7).String())

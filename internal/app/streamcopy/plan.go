@@ -158,7 +158,7 @@ func (p *Plan) Changed(name string) *Stream {
 	return s
 }
 
-// recordLink notes that one stream points to an event in another. We check later that such links bypass no ACL.
+// recordLink records that one stream points to an event in another. We check later that such links bypass no ACL.
 func (p *Plan) recordLink(from, to *Stream) {
 	if to.linkedBy == nil {
 		p.linked = append(p.linked, to)

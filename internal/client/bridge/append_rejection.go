@@ -49,7 +49,7 @@ func (f appendFailure) provesAbsence() bool {
 // talksToOneNode reports whether we seem to talk directly to one node, with no proxy to reroute or repeat calls.
 func (b *Bridge) talksToOneNode() bool { return b.cfg.IsMember && !b.hasProxy.Load() }
 
-// recordWebServer notes that we are behind a proxy if a reply's Server header reveals one. Real nodes send "Kestrel",
+// recordWebServer records that we are behind a proxy if a reply's Server header reveals one. Real nodes send "Kestrel",
 // while Envoy and nginx send their own name. The embedded server and some proxies send none, which proves nothing.
 func (b *Bridge) recordWebServer(name string) {
 	if name != "" && name != "Kestrel" {

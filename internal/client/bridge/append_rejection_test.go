@@ -13,7 +13,7 @@ import (
 
 // Each row says when a failure proves that an append is absent. The test tries all circumstances, so that a row also fails if it
 // proves that in any further one.
-func TestWhichRefusalsProveAbsence(t *testing.T) {
+func TestWhichRejectionsProveAbsence(t *testing.T) {
 	t.Parallel()
 	var (
 		always          = func(appendFailure) bool { return true }

@@ -57,7 +57,7 @@ func TestAppendErrorsOfRealServers(t *testing.T) {
 		m.HasCurrent, m.CurrentVersion = true, current
 		return m
 	}
-	refusal := func(text string) messages.Request { return messages.Raw(messages.BadRequest, []byte(text)) }
+	rejection := func(text string) messages.Request { return messages.Raw(messages.BadRequest, []byte(text)) }
 	timeout := func(text string) messages.Request { return failedAppend(messages.CommitTimeout, text) }
 	for _, row := range []struct {
 		message, name, detail string // detail is encoded
@@ -70,12 +70,12 @@ func TestAppendErrorsOfRealServers(t *testing.T) {
 		{"StreamDeleted", client + "StreamDeleted", "\x0a\x03\x1a\x01a", failedAppend(messages.StreamDeleted, textDeleted), false},
 		{"AccessDenied", client + "AccessDenied", "", failedAppend(messages.AccessDenied, textDenied), false},
 		{"Timeout", client + "Timeout", "", timeout("Timeout"), false},
-		{"Unknown", client + "Unknown", "", refusal("Unknown"), false},
-		{"BadRequest", client + "BadRequest", "\x0a\x12Record is too big.", refusal(tcpext.TooLarge.Text("Record is too big.")), false},
-		{"BadRequest", client + "BadRequest", "\x0a\x11Invalid stream ID", refusal("Invalid stream ID"), false},
+		{"Unknown", client + "Unknown", "", rejection("Unknown"), false},
+		{"BadRequest", client + "BadRequest", "\x0a\x12Record is too big.", rejection(tcpext.TooLarge.Text("Record is too big.")), false},
+		{"BadRequest", client + "BadRequest", "\x0a\x11Invalid stream ID", rejection("Invalid stream ID"), false},
 		{
 			"MaximumAppendSizeExceeded", client + "MaximumAppendSizeExceeded", "\x08\x80\x80\x40",
-			refusal(tcpext.TooLarge.Text("the server allows appends of at most 1048576 bytes")), false,
+			rejection(tcpext.TooLarge.Text("the server allows appends of at most 1048576 bytes")), false,
 		},
 		{"Server Is Not Ready", "google.protobuf.Empty", "", timeout("Server Is Not Ready"), true},
 		{"Server Is Busy", "google.protobuf.Empty", "", timeout("Server Is Busy"), true},

@@ -278,7 +278,7 @@ func (c *Conn) Close() error {
 	c.notify()
 	c.mu.Unlock()
 	err := c.inner.Close()
-	c.network.trace.note(c.number, "closed by the client")
+	c.network.trace.record(c.number, "closed by the client")
 	if broken {
 		return nil // a reset has already closed it
 	}

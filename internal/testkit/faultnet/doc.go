@@ -32,6 +32,6 @@
 //
 // Random makes a plan from a seed. Chaos tests use Seeds and Report: the environment variable SEEDS says how many
 // seeds to run, and SEED runs one of them. A test that fails logs its plan, what happened, and the command that
-// repeats it. Record notes the frames of a run without faults, so that a test can repeat the run with a fault at each
+// repeats it. Record stores the frames of a run without faults, so that a test can repeat the run with a fault at each
 // [Place].
 package faultnet

@@ -46,7 +46,7 @@ func New(inner Dialer, plan Plan) *Network {
 	return n
 }
 
-// Record wraps a network without faults, and notes where all frames are. See [Network.Recording].
+// Record wraps a network without faults, and records where all frames are. See [Network.Recording].
 func Record(inner Dialer) *Network {
 	n := New(inner, Plan{})
 	n.recorder = &recorder{}
@@ -58,11 +58,11 @@ func Record(inner Dialer) *Network {
 func (n *Network) Dial(ctx context.Context, network, addr string) (net.Conn, error) {
 	inner, err := n.inner.Dial(ctx, network, addr)
 	if err != nil {
-		n.trace.note(0, err.Error())
+		n.trace.record(0, err.Error())
 		return nil, err
 	}
 	number := int(n.conns.Add(1))
-	n.trace.note(number, "to "+addr)
+	n.trace.record(number, "to "+addr)
 	return newConn(n, number, inner), nil
 }
 

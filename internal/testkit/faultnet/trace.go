@@ -42,7 +42,7 @@ func (t *trace) add(e entry) {
 	}
 }
 
-func (t *trace) note(conn int, text string) { t.add(entry{conn: conn, text: text}) }
+func (t *trace) record(conn int, text string) { t.add(entry{conn: conn, text: text}) }
 
 func (t *trace) faults() int {
 	t.mu.Lock()

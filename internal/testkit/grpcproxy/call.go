@@ -18,7 +18,7 @@ type Call struct {
 	Header http.Header
 
 	cancel                      context.CancelFunc
-	refusal                     http.Header
+	rejection                   http.Header
 	status                      atomic.Int64 // for the client, if the proxy has ended the call
 	dropsRequests, dropsReplies atomic.Bool
 	received                    atomic.Int64
@@ -33,7 +33,7 @@ func (c *Call) End(status int) {
 
 // Refuse replies as Envoy does, with the HTTP status 200 and a gRPC status. Only a rule of OnCall may call it.
 func (c *Call) Refuse(code int, message string) {
-	c.refusal = http.Header{"Content-Type": {"application/grpc"}, "Grpc-Status": {strconv.Itoa(code)}, "Grpc-Message": {message}}
+	c.rejection = http.Header{"Content-Type": {"application/grpc"}, "Grpc-Status": {strconv.Itoa(code)}, "Grpc-Message": {message}}
 }
 
 // Silence drops all further bytes of the call, like a half-open connection to the server.
@@ -70,8 +70,8 @@ func (p *Proxy) serve(w http.ResponseWriter, r *http.Request) {
 	if rule != nil {
 		rule(c)
 	}
-	if c.refusal != nil {
-		maps.Copy(w.Header(), c.refusal)
+	if c.rejection != nil {
+		maps.Copy(w.Header(), c.rejection)
 		return
 	}
 	idle := c.endAfter(p.limits.Idle)

@@ -30,7 +30,7 @@ const (
 	Commit = 3 * time.Millisecond
 	// Recreation is the further time until a soft-deleted stream is readable.
 	Recreation = 20 * time.Millisecond
-	// latency is the mean delay of a request. Without it, a loop that retries a refusal would stop virtual time.
+	// latency is the mean delay of a request. Without it, a loop that retries a rejection would stop virtual time.
 	latency = 500 * time.Microsecond
 )
 
@@ -98,8 +98,8 @@ func (l *leader) append(f *eventstoretest.Frame) eventstoretest.Fault {
 			time.Sleep(time.Until(w.storedAt))
 			return eventstoretest.Pass
 		case w.conflictsWith(&m):
-			refusal := messages.AppendCompleted{Result: messages.WrongExpectedVersion, First: -1, Last: -1, HasCurrent: true, CurrentVersion: w.last}
-			body, err := refusal.AppendTo(nil)
+			rejection := messages.AppendCompleted{Result: messages.WrongExpectedVersion, First: -1, Last: -1, HasCurrent: true, CurrentVersion: w.last}
+			body, err := rejection.AppendTo(nil)
 			l.check(err)
 			return eventstoretest.Answer(messages.WriteEventsCompleted, body)
 		case m.Expected >= 0 && m.Expected < w.before: // the server knows whether it is outdated or a repeat

@@ -50,21 +50,21 @@ func (g *waitScope) recordPassed(list []*waiter, fingerprint history.Fingerprint
 
 // checkWithinStream verifies that the waiters' checkpoints match the server's data, which a restore can change.
 func (g *waitScope) checkWithinStream(ctx context.Context, list []*waiter, isFingerprintRead map[history.Fingerprint]bool) error {
-	byMark := make(map[history.Fingerprint][]*waiter)
+	byFingerprint := make(map[history.Fingerprint][]*waiter)
 	for _, w := range list {
 		if isFingerprintRead[w.fingerprint] { // we have just read the checkpoint's last event, so no check is needed
 			w.end = eventstore.End
 		} else {
-			byMark[w.fingerprint] = append(byMark[w.fingerprint], w)
+			byFingerprint[w.fingerprint] = append(byFingerprint[w.fingerprint], w)
 		}
 	}
 
-	marks := slices.Collect(maps.Keys(byMark))
-	errs := make([]error, len(marks))
+	fingerprints := slices.Collect(maps.Keys(byFingerprint))
+	errs := make([]error, len(fingerprints))
 	// Collect the errors rather than return them, so that one failed check does not cancel the others. A lagging
 	// replica may fail on the newest checkpoint and still verify the older ones.
-	_ = observe.InEach(ctx, len(marks), func(ctx context.Context, i int) error {
-		errs[i] = g.checkWaiters(ctx, byMark[marks[i]], marks[i])
+	_ = observe.InEach(ctx, len(fingerprints), func(ctx context.Context, i int) error {
+		errs[i] = g.checkWaiters(ctx, byFingerprint[fingerprints[i]], fingerprints[i])
 		return nil
 	})
 	return cmp.Or(errs...)

@@ -18,7 +18,7 @@ import (
 	"github.com/goeventstore/eventstore/listener"
 )
 
-const patience = time.Minute
+const hangTimeout = time.Minute
 
 // appendRooms appends the same two events, with the same IDs, to room-7 and room-zoë.
 func appendRooms(t *testing.T) (*eventstore.Client, []eventstore.EventData) {
@@ -39,7 +39,7 @@ func appendRooms(t *testing.T) (*eventstore.Client, []eventstore.EventData) {
 func publishTwice(t *testing.T, client *eventstore.Client, newPublisher func(listener.Config) (*listener.Listener, error)) {
 	t.Helper()
 	for _, name := range []string{"first", "second"} {
-		ctx, stop := context.WithTimeout(t.Context(), patience)
+		ctx, stop := context.WithTimeout(t.Context(), hangTimeout)
 		cfg := publisherConfig(client, name)
 		cfg.OnCaughtUp = func(context.Context) { stop() }
 		l, err := newPublisher(cfg)
@@ -60,7 +60,7 @@ func TestKafkaGetsEachStreamInOrderAndRepeatsHaveTheSameID(t *testing.T) {
 
 	publishTwice(t, client, func(cfg listener.Config) (*listener.Listener, error) { return newKafkaPublisher(client, cfg, kafka) })
 
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), hangTimeout)
 	defer cancel()
 	var records []*kgo.Record
 	for len(records) < 8 {
@@ -87,11 +87,11 @@ func runJetStream(t *testing.T) jetstream.JetStream {
 	require.NoError(t, err)
 	broker.Start()
 	t.Cleanup(broker.Shutdown)
-	require.True(t, broker.ReadyForConnections(patience))
-	connection, err := nats.Connect(broker.ClientURL(), nats.Timeout(patience))
+	require.True(t, broker.ReadyForConnections(hangTimeout))
+	connection, err := nats.Connect(broker.ClientURL(), nats.Timeout(hangTimeout))
 	require.NoError(t, err)
 	t.Cleanup(connection.Close)
-	js, err := jetstream.New(connection, jetstream.WithDefaultTimeout(patience))
+	js, err := jetstream.New(connection, jetstream.WithDefaultTimeout(hangTimeout))
 	require.NoError(t, err)
 	return js
 }

@@ -45,7 +45,7 @@ func (p past) publish(t *testing.T, cfg listener.Config, stream string) {
 	l, err := newNATSPublisher(p.client, cfg, p.js)
 	require.NoError(t, err)
 
-	ctx, stop := context.WithTimeout(t.Context(), patience)
+	ctx, stop := context.WithTimeout(t.Context(), hangTimeout)
 	var running sync.WaitGroup
 	defer running.Wait()
 	defer stop()

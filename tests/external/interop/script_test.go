@@ -123,7 +123,7 @@ func (s *script) run(ctx context.Context, limit time.Duration, target string, se
 	})
 	err = cmd.Wait()
 	r.stderr = stderr.String()
-	r.judge(err, ctx.Err() != nil, limit)
+	r.checkOutcome(err, ctx.Err() != nil, limit)
 	return r, nil
 }
 
@@ -163,8 +163,8 @@ func (r *report) problem(format string, args ...any) {
 	r.problems = append(r.problems, fmt.Sprintf(format, args...))
 }
 
-// judge compares the output of the script with its plan and its exit status.
-func (r *report) judge(ended error, late bool, limit time.Duration) {
+// checkOutcome compares the output of the script with its plan and its exit status.
+func (r *report) checkOutcome(ended error, late bool, limit time.Duration) {
 	var exit *exec.ExitError
 	switch {
 	case late:

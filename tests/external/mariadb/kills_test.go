@@ -76,7 +76,7 @@ func TestCountersStayExactThroughKills(t *testing.T) {
 			var total int
 			err := db.QueryRowContext(t.Context(), `SELECT coalesce(sum(balance), 0) FROM accounts`).Scan(&total)
 			return err == nil && total >= least
-		}, patience, 5*time.Millisecond)
+		}, hangTimeout, 5*time.Millisecond)
 	}
 	instances := []*kills.Process{start(), start()}
 	defer func() {

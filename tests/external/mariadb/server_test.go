@@ -23,8 +23,8 @@ import (
 )
 
 const (
-	page     = "how-to/other-databases.md"
-	patience = 90 * time.Second // only ends a test that hangs
+	page        = "how-to/other-databases.md"
+	hangTimeout = 90 * time.Second // only ends a test that hangs
 )
 
 // server is MariaDB on loopback. It keeps its port and its data when it starts again.
@@ -73,7 +73,7 @@ func (s *server) start() {
 	s.cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	require.NoError(s.t, s.cmd.Start())
 	db := open(s.t, s.source(""))
-	for end := time.Now().Add(patience); db.PingContext(s.t.Context()) != nil; time.Sleep(50 * time.Millisecond) {
+	for end := time.Now().Add(hangTimeout); db.PingContext(s.t.Context()) != nil; time.Sleep(50 * time.Millisecond) {
 		if time.Now().After(end) {
 			text, _ := os.ReadFile(log)
 			s.t.Fatalf("MariaDB has not started:\n%s", text)

@@ -144,7 +144,7 @@ func holdsABadEvent(t *testing.T, source string) {
 	require.Eventually(t, func() bool {
 		rows, err := dump(t.Context(), db)
 		return err == nil && slices.Contains(rows, "c=1")
-	}, patience, 10*time.Millisecond)
+	}, hangTimeout, 10*time.Millisecond)
 	var stored []string
 	for failure, err := range listener.Failures(t.Context(), client, listener.SkippedStream("accounts")) {
 		require.NoError(t, err)

@@ -121,7 +121,7 @@ func (g *fire) feed() {
 // awaitCheckpoint waits until the stored checkpoint has passed all events, and none is held.
 func (g *fire) awaitCheckpoint() {
 	g.tb.Helper()
-	ctx, cancel := context.WithTimeout(g.tb.Context(), patience)
+	ctx, cancel := context.WithTimeout(g.tb.Context(), hangTimeout)
 	defer cancel()
 	require.NoError(g.tb, g.newListener().CatchUp(ctx))
 }

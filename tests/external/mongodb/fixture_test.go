@@ -75,7 +75,7 @@ func (f *fixture) newListener() *listener.Listener {
 // catchUp runs a listener in this process until it has handled the stored events.
 func (f *fixture) catchUp() {
 	f.tb.Helper()
-	ctx, cancel := context.WithTimeout(f.tb.Context(), 10*patience) // the benchmark has many events
+	ctx, cancel := context.WithTimeout(f.tb.Context(), 10*hangTimeout) // the benchmark has many events
 	defer cancel()
 	cfg := f.cfg
 	cfg.OnCaughtUp = func(context.Context) { cancel() }

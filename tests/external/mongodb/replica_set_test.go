@@ -24,12 +24,12 @@ import (
 	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 )
 
-// patience only ends a test that hangs.
-const patience = 90 * time.Second
+// hangTimeout only ends a test that hangs.
+const hangTimeout = 90 * time.Second
 
 func await(tb testing.TB, what string, holds func() bool) {
 	tb.Helper()
-	deadline := time.Now().Add(patience)
+	deadline := time.Now().Add(hangTimeout)
 	for !holds() {
 		require.True(tb, time.Now().Before(deadline), "waited too long for %s", what)
 		time.Sleep(20 * time.Millisecond)
@@ -82,7 +82,7 @@ func runReplicaSet(tb testing.TB, size int) *replicaSet {
 
 func connect(tb testing.TB, uri string) *mongo.Client {
 	tb.Helper()
-	client, err := mongo.Connect(options.Client().ApplyURI(uri).SetServerSelectionTimeout(patience))
+	client, err := mongo.Connect(options.Client().ApplyURI(uri).SetServerSelectionTimeout(hangTimeout))
 	require.NoError(tb, err)
 	tb.Cleanup(func() {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(tb.Context()), time.Second)

@@ -198,7 +198,7 @@ func (s *shop) pay(order string, cents int) error {
 	return err
 }
 
-func (s *shop) noteError(err error) {
+func (s *shop) recordError(err error) {
 	if err != nil {
 		_, _ = fmt.Fprint(&s.errors, err)
 	}

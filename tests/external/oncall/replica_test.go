@@ -68,15 +68,15 @@ func (s *shop) start(model string) *replica {
 	running, stopRunning := context.WithCancel(t.Context())
 	serving, stopServing := context.WithCancel(running)
 	var background, requests sync.WaitGroup
-	background.Go(func() { s.noteError(listener.RunAll(running, listeners...)) })
-	background.Go(func() { s.noteError(worker.Run(running, 4, r.mail)) })
+	background.Go(func() { s.recordError(listener.RunAll(running, listeners...)) })
+	background.Go(func() { s.recordError(worker.Run(running, 4, r.mail)) })
 	r.stop = sync.OnceFunc(func() {
 		stopServing()
 		requests.Wait()
 		stopRunning()
 		background.Wait()
 		stopScraping()
-		s.noteError(worker.Close())
+		s.recordError(worker.Close())
 		assert.NoError(t, r.client.Close())
 	})
 	t.Cleanup(r.stop)
@@ -145,7 +145,7 @@ func (r *replica) serve(ctx context.Context) {
 			r.shop.payments.Add(1)
 			err = eventsrc.WaitFor(request, r.model, after.Token())
 		}
-		r.shop.noteError(err)
+		r.shop.recordError(err)
 		cancel()
 	}
 }

@@ -18,7 +18,7 @@ import (
 	"github.com/goeventstore/eventstore/listener/sqlstore"
 )
 
-const patience = time.Minute // only ends a test that hangs
+const hangTimeout = time.Minute // only ends a test that hangs
 
 // countingConn counts a round trip whenever a reply arrives after the client has sent something.
 type countingConn struct {
@@ -85,7 +85,7 @@ func TestTheRoundTripsOfAThousandEvents(t *testing.T) {
 
 	measure := func(name string, newListener func(*fixture) (*listener.Listener, error)) int {
 		f.exec(t, "DELETE FROM checkpoints; DELETE FROM counters")
-		ctx, stop := context.WithTimeout(t.Context(), patience)
+		ctx, stop := context.WithTimeout(t.Context(), hangTimeout)
 		defer stop()
 
 		var roundTrips atomic.Int64

@@ -87,13 +87,13 @@ func TestTheErrorOfAQueuedQueryFailsItsEventAndNotItsCall(t *testing.T) {
 	})
 	require.NoError(t, err)
 
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), hangTimeout)
 	defer cancel()
 	err = l.Run(ctx)
 
-	var refusal *pgconn.PgError
-	require.ErrorAs(t, err, &refusal)
-	require.Equal(t, uniqueViolation, refusal.Code)
+	var rejection *pgconn.PgError
+	require.ErrorAs(t, err, &rejection)
+	require.Equal(t, uniqueViolation, rejection.Code)
 	require.ErrorContains(t, err, "1@order-1")
 }
 
@@ -104,9 +104,9 @@ func TestASavepointCatchesTheErrorOfAnExecQuery(t *testing.T) {
 
 		savepoint, err := tx.Begin(t.Context())
 		require.NoError(t, err)
-		var refusal *pgconn.PgError
-		require.ErrorAs(t, q.WithTx(savepoint).AddCounter(t.Context(), "a"), &refusal)
-		require.Equal(t, uniqueViolation, refusal.Code)
+		var rejection *pgconn.PgError
+		require.ErrorAs(t, q.WithTx(savepoint).AddCounter(t.Context(), "a"), &rejection)
+		require.Equal(t, uniqueViolation, rejection.Code)
 		require.NoError(t, savepoint.Rollback(t.Context()))
 
 		events, err := q.IncrementAndGet(t.Context(), "a")

@@ -26,9 +26,9 @@ import (
 )
 
 const (
-	partitions = 8
-	keys       = 40
-	patience   = 2 * time.Minute
+	partitions  = 8
+	keys        = 40
+	hangTimeout = 2 * time.Minute
 )
 
 // deployment is an event store that gets events all the time, a database, and the processes in between.
@@ -168,7 +168,7 @@ func (d *deployment) await(lacks func() string) {
 		if reason == "" {
 			return
 		}
-		require.Less(d.t, time.Since(began), patience, reason)
+		require.Less(d.t, time.Since(began), hangTimeout, reason)
 	}
 }
 

@@ -149,7 +149,7 @@ func (g *oldGroup) state() admin.Group {
 
 func (g *oldGroup) await(holds func(*admin.Group) bool) {
 	g.t.Helper()
-	end := time.Now().Add(patience)
+	end := time.Now().Add(hangTimeout)
 	for {
 		state := g.state()
 		if holds(&state) {
@@ -177,7 +177,7 @@ func (g *oldGroup) drainAndStop() {
 
 // listenFrom returns the numbers of the events that a listener handles which takes over at a checkpoint.
 func (g *oldGroup) listenFrom(at eventstore.Checkpoint) (numbers []int64) {
-	ctx, cancel := context.WithTimeout(g.t.Context(), patience)
+	ctx, cancel := context.WithTimeout(g.t.Context(), hangTimeout)
 	defer cancel()
 	cfg := g.cfg
 	cfg.Store = listener.MemoryStore()

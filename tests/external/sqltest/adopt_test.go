@@ -125,7 +125,7 @@ func newAdoption(t *testing.T, s setting) *adoption {
 	t.Helper()
 	d := postgres(t)
 	require.NoError(t, createAdopter())
-	limited, cancel := context.WithTimeout(t.Context(), patience)
+	limited, cancel := context.WithTimeout(t.Context(), hangTimeout)
 	t.Cleanup(cancel)
 	a := &adoption{setting: s, t: t, owner: openPool(t, d.source), pool: openPool(t, d.source+" user="+adopter), want: map[string]int{}}
 	a.ctx, a.fail = context.WithCancelCause(limited)
@@ -321,7 +321,7 @@ func (a *adoption) erase(account string) {
 	require.Eventually(a.t, func() bool {
 		first, err := a.root.ReadEvent(ctx, eventstore.AllStreams, eventstore.Start, eventstore.StreamPrefix(stream))
 		return err == nil && first.Event.Type == "$streamDeleted"
-	}, patience, 10*time.Millisecond)
+	}, hangTimeout, 10*time.Millisecond)
 }
 
 var balanceRows = listener.Rows[*pgxstore.Tx]{

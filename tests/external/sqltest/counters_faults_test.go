@@ -42,7 +42,7 @@ func (g *fire) awaitWorker() int {
 	first := g.written
 	g.write(100)
 	event := first + g.random.Int64N(50)
-	for end := time.Now().Add(patience); g.furthest().event < event; time.Sleep(100 * time.Microsecond) { // await would be too late
+	for end := time.Now().Add(hangTimeout); g.furthest().event < event; time.Sleep(100 * time.Microsecond) { // await would be too late
 		require.True(g.t, time.Now().Before(end), "no process handles event %d", event)
 	}
 	return g.furthest().process
@@ -94,10 +94,10 @@ func (g *fire) restartDatabase() {
 // the last commits.
 func (g *fire) promoteReplica() {
 	replica := replicaOf(g.t, g.server)
-	refusals := g.proxy.count(readOnly)
+	rejections := g.proxy.count(readOnly)
 	g.proxy.redirect(replica.Socket())
 	g.proxy.breakAll((*link).cut)
-	g.feedUntil("a write to the replica", func() bool { return g.proxy.count(readOnly) > refusals })
+	g.feedUntil("a write to the replica", func() bool { return g.proxy.count(readOnly) > rejections })
 	g.proxy.redirect(g.server.Socket())
 
 	replicated := g.numbers(g.on(replica).open(g.t), `SELECT n FROM effects`)

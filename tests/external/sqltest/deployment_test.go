@@ -75,7 +75,7 @@ func (d *deployment) err() error {
 // await waits until a condition holds.
 func (d *deployment) await(what string, holds func() bool) {
 	d.t.Helper()
-	for end := time.Now().Add(patience); !holds(); time.Sleep(10 * time.Millisecond) {
+	for end := time.Now().Add(hangTimeout); !holds(); time.Sleep(10 * time.Millisecond) {
 		require.True(d.t, time.Now().Before(end), "still waiting for %s; the first fault is %v", what, d.err())
 	}
 }

@@ -21,11 +21,11 @@ import (
 )
 
 const (
-	stream     = "movements"
-	checkpoint = "projector"
-	goodEvent  = "moved" // the type of the events that must be applied
-	leaseTTL   = time.Second
-	patience   = time.Minute // the guard against hangs
+	stream      = "movements"
+	checkpoint  = "projector"
+	goodEvent   = "moved" // the type of the events that must be applied
+	leaseTTL    = time.Second
+	hangTimeout = time.Minute // the guard against hangs
 )
 
 // fixture has a stream and a read model, the table effects. Stores reach PostgreSQL through a proxy, and as a role that
@@ -254,7 +254,7 @@ func (f *fixture) run(l *listener.Listener) {
 func (f *fixture) runToEnd(cfg listener.Config, h handler) error {
 	l, err := f.open("").newTx(f.client, cfg, h)
 	require.NoError(f.t, err)
-	ctx, cancel := context.WithTimeout(f.t.Context(), patience)
+	ctx, cancel := context.WithTimeout(f.t.Context(), hangTimeout)
 	defer cancel()
 	return l.Run(ctx)
 }
@@ -262,7 +262,7 @@ func (f *fixture) runToEnd(cfg listener.Config, h handler) error {
 // await waits until a condition holds.
 func (f *fixture) await(what string, holds func() bool) {
 	f.t.Helper()
-	for end := time.Now().Add(patience); !holds(); time.Sleep(10 * time.Millisecond) {
+	for end := time.Now().Add(hangTimeout); !holds(); time.Sleep(10 * time.Millisecond) {
 		if time.Now().Before(end) && !f.t.Failed() {
 			continue
 		}

@@ -44,7 +44,7 @@ func TestPartitionsInPostgres(t *testing.T) {
 }
 
 func shareUnderFire(t *testing.T, p projector, seed uint64) {
-	c := newCrew(t, p, seed)
+	c := newPartitionedFire(t, p, seed)
 	c.join()
 	c.join()
 	plan := slices.Repeat([]func(){c.join, c.leave, c.suspend, c.crash}, testenv.ByLane(1, 2))
@@ -66,7 +66,7 @@ func shareUnderFire(t *testing.T, p projector, seed uint64) {
 
 func TestPartitionsInPostgresFindAPlantedBug(t *testing.T) {
 	t.Parallel()
-	c := newCrew(t, projector{Kind: viaPgx, Bug: savesApart}, 1)
+	c := newPartitionedFire(t, projector{Kind: viaPgx, Bug: savesApart}, 1)
 	c.join()
 	c.proxy.arm(afterCommit("update counters"), (*link).cut)
 	c.write(accounts)
@@ -134,15 +134,15 @@ func book(ctx context.Context, tx txn, e eventstore.ResolvedEvent) error {
 
 func isCounted(n int64) bool { return n%5 == 0 }
 
-// crew is a fire whose processes have partitions.
-type crew struct {
+// partitionedFire is a fire whose processes have partitions.
+type partitionedFire struct {
 	*fire
 	observer *listener.Listener // never runs
 }
 
-func newCrew(t *testing.T, p projector, seed uint64) *crew {
+func newPartitionedFire(t *testing.T, p projector, seed uint64) *partitionedFire {
 	t.Helper()
-	c := &crew{fire: &fire{fixture: newFixture(t, p.Kind), random: rand.New(rand.NewPCG(seed, 0))}}
+	c := &partitionedFire{fire: &fire{fixture: newFixture(t, p.Kind), random: rand.New(rand.NewPCG(seed, 0))}}
 	c.exec(`CREATE TABLE counters (id BIGINT PRIMARY KEY, total BIGINT NOT NULL); INSERT INTO counters VALUES (0, 0), (1, 0)`)
 	c.exec(`ALTER TABLE effects ADD process BIGINT`)
 	admin := database{c.direct.dialect, "pgx", shared.Source("postgres")}.open(t)
@@ -164,7 +164,7 @@ func newCrew(t *testing.T, p projector, seed uint64) *crew {
 }
 
 // running returns the indexes of the running processes.
-func (c *crew) running() (list []int) {
+func (c *partitionedFire) running() (list []int) {
 	for i, p := range c.processes {
 		if p != nil {
 			list = append(list, i)
@@ -173,7 +173,7 @@ func (c *crew) running() (list []int) {
 	return list
 }
 
-func (c *crew) join() {
+func (c *partitionedFire) join() {
 	c.t.Log("a process joins")
 	c.write(2 * accounts)
 	c.processes = append(c.processes, nil)
@@ -181,7 +181,7 @@ func (c *crew) join() {
 }
 
 // awaitBusy appends events, and returns a random process once it has handled the first of its share.
-func (c *crew) awaitBusy() int {
+func (c *partitionedFire) awaitBusy() int {
 	running := c.running()
 	i, first := running[c.random.IntN(len(running))], c.written
 	query := fmt.Sprintf(`SELECT n FROM effects WHERE n >= %d AND process = %d LIMIT 1`, first, c.processes[i].Process.Process.Pid)
@@ -196,7 +196,7 @@ func (c *crew) awaitBusy() int {
 	return i
 }
 
-func (c *crew) leave() {
+func (c *partitionedFire) leave() {
 	c.t.Log("a process leaves")
 	i := c.awaitBusy()
 	p := c.processes[i]
@@ -207,13 +207,13 @@ func (c *crew) leave() {
 	require.Contains(c.t, p.Stderr.String(), "the projector has ended: <nil>")
 }
 
-func (c *crew) crash() {
+func (c *partitionedFire) crash() {
 	c.t.Log("a process dies")
 	c.kill(c.awaitBusy())
 }
 
 // suspend stops a process until the others have done its work.
-func (c *crew) suspend() {
+func (c *partitionedFire) suspend() {
 	c.t.Log("a process hangs")
 	p := c.processes[c.awaitBusy()].Process.Process
 	require.NoError(c.t, p.Signal(syscall.SIGSTOP))
@@ -224,8 +224,8 @@ func (c *crew) suspend() {
 }
 
 // verify returns what is wrong with the read model at the moment when CatchUp returns.
-func (c *crew) verify() error {
-	ctx, cancel := context.WithTimeout(c.t.Context(), patience)
+func (c *partitionedFire) verify() error {
+	ctx, cancel := context.WithTimeout(c.t.Context(), hangTimeout)
 	defer cancel()
 	if err := c.observer.WaitFor(ctx, stream, c.written-1); err != nil {
 		return err
@@ -261,7 +261,7 @@ func (c *crew) verify() error {
 }
 
 // awaitEvenShares appends an event for each account until the shares of the processes that handle them differ by at most one.
-func (c *crew) awaitEvenShares() {
+func (c *partitionedFire) awaitEvenShares() {
 	c.await("even shares", func() bool {
 		first := c.written
 		c.write(accounts)

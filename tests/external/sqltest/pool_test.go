@@ -39,7 +39,7 @@ func TestPartitionsLeaveAConnectionForTheirLeases(t *testing.T) {
 		})
 		f.await("two transactions", func() bool { return calls.Load() >= 2 })
 		require.Never(t, func() bool { return calls.Load() > 2 }, 500*time.Millisecond, 10*time.Millisecond)
-		ctx, cancel := context.WithTimeout(t.Context(), patience)
+		ctx, cancel := context.WithTimeout(t.Context(), hangTimeout)
 		defer cancel()
 		require.NoError(t, l.Check(ctx, time.Hour), "it reads the store")
 		release()
@@ -128,7 +128,7 @@ func TestAWaitForALockKeepsTheIdleConnections(t *testing.T) {
 	})
 }
 
-// Trying the connections one by one would take the store's patience for each.
+// Trying the connections one by one would take the store's call timeout for each.
 func TestSilentConnectionsAreClosedTogether(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t, viaQueue)

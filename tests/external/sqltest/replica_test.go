@@ -115,7 +115,7 @@ func (r replica) run(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	web := &http.Server{Handler: r.newHandler(l, pool), ReadTimeout: patience}
+	web := &http.Server{Handler: r.newHandler(l, pool), ReadTimeout: hangTimeout}
 	go func() { _ = web.Serve(port) }()
 	fmt.Println("http://" + port.Addr().String())
 	return l.Run(ctx)
@@ -164,7 +164,7 @@ func (r replica) newHandler(l *listener.Listener, pool *pgxpool.Pool) http.Handl
 	return http.HandlerFunc(func(w http.ResponseWriter, request *http.Request) {
 		timeout, err := time.ParseDuration(request.FormValue("timeout"))
 		if err != nil {
-			timeout = patience
+			timeout = hangTimeout
 		}
 		ctx, cancel := context.WithTimeout(request.Context(), timeout)
 		defer cancel()

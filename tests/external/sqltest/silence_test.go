@@ -176,7 +176,7 @@ func TestASilentResetGivesUpItsLocks(t *testing.T) {
 				}
 			}
 			silentJob := newJob()
-			ctx, cancel := context.WithTimeout(t.Context(), 2*patience)
+			ctx, cancel := context.WithTimeout(t.Context(), 2*hangTimeout)
 			var resetting sync.WaitGroup
 			defer resetting.Wait()
 			defer cancel()
@@ -201,15 +201,15 @@ func TestIdleLimitsOfTransactions(t *testing.T) {
 	f := newFixture(t, viaQueue)
 	store := f.open("").plain().(*pgxstore.Store)
 	limits := map[string]string{}
-	note := func(ctx context.Context, tx *pgxstore.Tx, name string) error {
+	record := func(ctx context.Context, tx *pgxstore.Tx, name string) error {
 		var limit string
 		err := tx.QueryRow(ctx, `SHOW idle_in_transaction_session_timeout`).Scan(&limit)
 		limits[name] = limit
 		return err
 	}
-	noteWithOwnCall := func(ctx context.Context, tx *pgxstore.Tx, name string) error {
-		return errors.Join(note(ctx, tx, name), store.InTx(ctx, "own", func(tx *pgxstore.Tx, at eventstore.Checkpoint) (eventstore.Checkpoint, error) {
-			return at, note(ctx, tx, "InTx in "+name)
+	recordWithOwnCall := func(ctx context.Context, tx *pgxstore.Tx, name string) error {
+		return errors.Join(record(ctx, tx, name), store.InTx(ctx, "own", func(tx *pgxstore.Tx, at eventstore.Checkpoint) (eventstore.Checkpoint, error) {
+			return at, record(ctx, tx, "InTx in "+name)
 		}))
 	}
 	cfg := strict()
@@ -217,7 +217,7 @@ func TestIdleLimitsOfTransactions(t *testing.T) {
 	f.append("bad")
 	phase := "Run"
 	l, err := listener.NewTx(f.client, cfg, store, func(ctx context.Context, tx *pgxstore.Tx, _ eventstore.ResolvedEvent) error {
-		err := noteWithOwnCall(ctx, tx, phase)
+		err := recordWithOwnCall(ctx, tx, phase)
 		if phase == "Run" {
 			return errors.New("bad event")
 		}
@@ -229,7 +229,7 @@ func TestIdleLimitsOfTransactions(t *testing.T) {
 	f.stopLast()
 	phase = "ReplayFailed"
 	require.NoError(t, errorOf(l.ReplayFailed(t.Context())))
-	require.NoError(t, listener.Reset(t.Context(), l, func(ctx context.Context, tx *pgxstore.Tx) error { return noteWithOwnCall(ctx, tx, "Reset") }))
+	require.NoError(t, listener.Reset(t.Context(), l, func(ctx context.Context, tx *pgxstore.Tx) error { return recordWithOwnCall(ctx, tx, "Reset") }))
 
 	require.Equal(t, map[string]string{
 		"Run": "70s", "ReplayFailed": "70s", "Reset": "70s", "InTx in Run": "0", "InTx in ReplayFailed": "0", "InTx in Reset": "0",

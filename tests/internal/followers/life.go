@@ -107,8 +107,8 @@ func (l *Life) die(why string) {
 	l.exit()
 }
 
-// noteLease records the time at which the process has got a lease.
-func (l *Life) noteLease() {
+// recordLease records the time at which the process has got a lease.
+func (l *Life) recordLease() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.leased = max(time.Since(l.tape.started), 1)

@@ -123,7 +123,7 @@ func (l *Life) acquire(ctx context.Context, s listener.Leaser, name, owner strin
 	if err != nil {
 		return nil, err
 	}
-	l.noteLease()
+	l.recordLease()
 	return lease, l.fault("after it acquired a lease")
 }
 

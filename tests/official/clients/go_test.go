@@ -14,7 +14,7 @@ import (
 
 func connect(t *testing.T, target string) *kurrentdb.Client {
 	t.Helper()
-	config, err := kurrentdb.ParseConnectionString(target + patiently)
+	config, err := kurrentdb.ParseConnectionString(target + longTimeouts)
 	require.NoError(t, err)
 	config.Logger = kurrentdb.NoopLogging()
 	client, err := kurrentdb.NewClient(config)

@@ -17,14 +17,14 @@ import (
 	"github.com/goeventstore/eventstore/server"
 )
 
-// patiently is added to connection strings, so that the timeouts of the clients do not end a test on a busy machine.
-const patiently = "&defaultDeadline=120000&gossipTimeout=120000"
+// longTimeouts is added to connection strings, so that the timeouts of the clients do not end a test on a busy machine.
+const longTimeouts = "&defaultDeadline=120000&gossipTimeout=120000"
 
 func firstPrograms(t *testing.T, target string) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
 	defer cancel()
-	out, err := npm.Command(t, ctx, "first.js", target+patiently).CombinedOutput()
+	out, err := npm.Command(t, ctx, "first.js", target+longTimeouts).CombinedOutput()
 	require.NoError(t, err, "%s", out)
 	require.Contains(t, string(out), "done\n")
 }

@@ -48,7 +48,7 @@ func run() error {
 	flag.StringVar(&server.Password, "password", "changeit", "password of the administrator")
 	flag.BoolVar(&server.TLS, "tls", false, "use TLS, and accept any certificate")
 	flag.DurationVar(&server.Quiet, "quiet", quiet, "after so much silence, expect no more messages of a subscription")
-	flag.DurationVar(&server.Patience, "patience", patience, "deadline of a call")
+	flag.DurationVar(&server.CallTimeout, "patience", callTimeout, "deadline of a call")
 	only := flag.String("only", "", "run the scenarios whose names match `REGEXP`")
 	out := flag.String("out", "recording", "write the files to `FOLDER`")
 	shutdown := flag.Bool("shutdown", false, "at the end let the node resign, and shut it down")
@@ -75,7 +75,7 @@ func run() error {
 }
 
 // The times with which the recordings were made.
-const quiet, patience = 500 * time.Millisecond, 5 * time.Second
+const quiet, callTimeout = 500 * time.Millisecond, 5 * time.Second
 
 // playAll writes a file for each scenario.
 func playAll(scenarios []scenario, server record.Server, folder string, parallel int) error {

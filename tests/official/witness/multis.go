@@ -331,12 +331,12 @@ var multisAlone = slices.Concat(
 		large := func(stream string, n int) part {
 			return to(s.Name(stream), anyState, entry("JSON", "x", strings.Repeat("x", n)))
 		}
-		patient := s.Within(20 * time.Second)
+		withLongTimeout := s.Within(20 * time.Second)
 		for _, n := range []int{mega - 1, mega, 16*mega - 10000, 16 * mega, 17 * mega} {
-			put(patient.Note("data of %d bytes", n), large("a", n))
+			put(withLongTimeout.Note("data of %d bytes", n), large("a", n))
 		}
 		for _, n := range []int{mega/2 - 1, mega / 2, 9 * mega} {
-			put(patient.Note("twice %d bytes", n), large("b", n), large("c", n))
+			put(withLongTimeout.Note("twice %d bytes", n), large("b", n), large("c", n))
 		}
 	}),
 )

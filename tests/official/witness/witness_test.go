@@ -81,7 +81,7 @@ func (c comparison) answers(t *testing.T, s scenario) (lines []byte) {
 		Dialect: dialect, NoAuth: strings.HasSuffix(c.name, "no-auth"), Projections: strings.HasPrefix(s.name, "projections") || s.name == "operations-restart",
 	})}
 	synctest.Test(t, func(t *testing.T) {
-		to := record.Server{User: "admin", Password: "changeit", Quiet: quiet, Patience: patience, Settle: time.Millisecond}
+		to := record.Server{User: "admin", Password: "changeit", Quiet: quiet, CallTimeout: callTimeout, Settle: time.Millisecond}
 		if c.name == "follower" {
 			cluster := eventstoretest.Cluster(t, 3, options...)
 			for cluster.Leader() != 1 { // as in the recording; the first leader is chosen by chance

@@ -165,8 +165,8 @@ func TestGoInstallFromARepository(t *testing.T) {
 	runScript(t, home, env, variables+installBlock(t, "sh", "go install "+rootModule))
 	require.FileExists(t, executable(home, "eventstore"))
 
-	refusal := runScript(t, home, env, variables+"! go install "+rootModule+"/chief/cmd/chief@main 2>&1")
-	require.Contains(t, refusal, "replace directives")
+	rejection := runScript(t, home, env, variables+"! go install "+rootModule+"/chief/cmd/chief@main 2>&1")
+	require.Contains(t, rejection, "replace directives")
 }
 
 func TestARelease(t *testing.T) {

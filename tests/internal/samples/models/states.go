@@ -68,7 +68,8 @@ func largeFilter() eventstore.Filter {
 // splitTag is in the checkpoint of a listener that has had one split.
 const splitTag = ` with partitions 4 epochs 2-3 \(in use: do not clear\)`
 
-// keyNote matches the rest of that checkpoint. Releases before c9b1ce90 do not note whether the listener has a Config.Key.
+// keyNote matches the rest of that checkpoint. Releases before c9b1ce90 do not record whether the listener has a
+// Config.Key.
 const keyNote = `(, default key|, own key)?$`
 
 // states has all states. A round of events has one for each of the 8 orders.
@@ -144,7 +145,7 @@ var states = []state{
 		resume: resumeWithTwoInstances,
 	},
 	{
-		// Two instances were killed, so they still have their seats and leases.
+		// Two instances were killed, so they still have their memberships and leases.
 		name: "seats", cfg: onAll(4, listener.RetryForever), needsLeases: true,
 		steps:  []step{rounds(2), start(), start(), await(16, nil), awaitShares, rounds(2), await(32, nil)},
 		stored: map[string]string{name + "/instance-0": `"partitions":\[\d,\d\]`, name + "/instance-1": `"partitions":\[\d,\d\]`},
@@ -172,15 +173,16 @@ var states = []state{
 		resume: resumeWithTwoInstances,
 	},
 	{
-		// Two events were skipped. A rebuild has made their records void, applied the first, and skipped the second again.
+		// Two events were skipped. A rebuild has invalidated their records, applied the first, and skipped the second
+		// again.
 		name: "void", cfg: onAll(0, listener.RetryThenSkip(2)), steps: skipAndRebuild,
 		stored: map[string]string{name: `^after C:\d+/P:\d+$`},
-		resume: resumeVoid(3),
+		resume: resumeObsolete(3),
 	},
 	{
 		name: "void-partitions", cfg: onAll(4, listener.RetryThenSkip(2)), steps: skipAndRebuild,
 		stored: map[string]string{name: ` with partitions 4 `},
-		resume: resumeVoid(3),
+		resume: resumeObsolete(3),
 	},
 	{
 		// An instance was killed after it had reported that it is stuck.
@@ -199,7 +201,7 @@ var states = []state{
 		resume: resumeReports,
 	},
 	{
-		// The checkpoint notes whether the listener was split with a Config.Key.
+		// The checkpoint records whether the listener was split with a Config.Key.
 		name: "key-default-partitions", cfg: onAll(4, listener.RetryForever), steps: handleTwoRounds,
 		stored: map[string]string{name: splitTag + `, default key$`},
 		resume: refuseKey(orderNumber, resumeWithTwoInstances),
@@ -229,14 +231,14 @@ var states = []state{
 	},
 	{
 		// A record from another server seemed to be ahead of the checkpoint. The listener has found that its event is not, and has
-		// recorded it again before it made the first record void.
+		// recorded it again before it invalidated the first record.
 		name: "void-moved", cfg: onAll(0, listener.RetryThenSkip(2)),
 		steps: []step{
 			onFailure(listener.RetryThenPark(2, "elsewhere")), rounds(3), start("2@order-2"), await(23, nil), stop, moveRecord("elsewhere"),
 			onFailure(listener.RetryThenSkip(2)), rounds(1), start(), await(31, nil), stop,
 		},
 		stored: map[string]string{name: `^after C:\d+/P:\d+$`},
-		resume: resumeVoid(2),
+		resume: resumeObsolete(2),
 	},
 	{
 		// Each restart of the server has left an epoch record: before the checkpoint, after it, and at the end of the log.
@@ -246,9 +248,10 @@ var states = []state{
 		resume: resumeWithTwoInstances,
 	},
 	{
-		// Two instances were killed after two minutes without the event store. The first seat also has the checksum of all seats.
+		// Two instances were killed after two minutes without the event store. The first membership record also has the
+		// checksum of all.
 		name: "seats-strained", cfg: onAll(4, listener.RetryForever), needsTx: true, needsLeases: true,
-		steps:  []step{rounds(2), start(), start(), await(16, nil), awaitShares, stopServer, awaitSeats(`"strain":2`)},
+		steps:  []step{rounds(2), start(), start(), await(16, nil), awaitShares, stopServer, awaitMembers(`"strain":2`)},
 		stored: map[string]string{name + "/instance-0": `"strain":2,"view":"[0-9a-f]{16}"`, name + "/instance-1": `"strain":2`},
 		resume: resumeWithTwoInstances,
 	},
@@ -267,18 +270,20 @@ var states = []state{
 		resume: resumeWithTwoInstances,
 	},
 	{
-		// An instance was killed before it had caught up with its share. That is a strain, although it was never overloaded.
+		// An instance was killed before it had caught up with its share. That is unhealthy, although it was never
+		// overloaded.
 		name: "seats-behind", cfg: onAll(4, listener.RetryForever), needsTx: true, needsLeases: true,
-		steps:  []step{rounds(3), ageEvents, start("1@order-1"), awaitApplied(20), awaitSeat(`"handled":20,"strain":1`)},
+		steps:  []step{rounds(3), ageEvents, start("1@order-1"), awaitApplied(20), awaitMember(`"handled":20,"strain":1`)},
 		stored: map[string]string{name + "/instance-0": `"handled":20,"strain":1`},
 		resume: resumeWithTwoInstances,
 	},
 	{
-		// An instance was killed after it had caught up. Its seat also counts the event that it has skipped.
+		// An instance was killed after it had caught up. Its membership record also counts the event that it has
+		// skipped.
 		name: "seats-skipped", cfg: onAll(4, listener.RetryThenSkip(2)), needsTx: true, needsLeases: true,
-		steps:  []step{rounds(3), start("2@order-2"), await(23, nil), awaitSeat(`"handled":24,"view"`)},
+		steps:  []step{rounds(3), start("2@order-2"), await(23, nil), awaitMember(`"handled":24,"view"`)},
 		stored: map[string]string{name + "/instance-0": `"handled":24,"view"`},
-		resume: resumeVoid(1),
+		resume: resumeObsolete(1),
 	},
 }
 

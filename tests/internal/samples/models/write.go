@@ -43,7 +43,7 @@ func Write(ctx context.Context, dir string, open func(context.Context) (Database
 
 //nolint:contextcheck // the server is closed also after ctx is done
 func (st *state) write(ctx context.Context, dir string, db Database) error {
-	ctx, cancel := context.WithTimeout(ctx, 4*time.Minute) // an instance counts as strained only after two minutes
+	ctx, cancel := context.WithTimeout(ctx, 4*time.Minute) // an instance counts as unhealthy only after two minutes
 	defer cancel()
 	err := os.Mkdir(dir, 0o750) // a sample that is there stays as it is
 	if err != nil {
@@ -57,7 +57,7 @@ func (st *state) write(ctx context.Context, dir string, db Database) error {
 		return errors.Join(s.close(), os.RemoveAll(dir))
 	}
 	s.cfg.Owner = "old"
-	s.cfg.LeaseTTL = time.Second // tests wait that long for the seats and leases of killed instances
+	s.cfg.LeaseTTL = time.Second // tests wait that long for the memberships and leases of killed instances
 	for i, do := range st.steps {
 		err = do(ctx, s)
 		if err != nil {
@@ -68,7 +68,8 @@ func (st *state) write(ctx context.Context, dir string, db Database) error {
 	if err != nil {
 		return errors.Join(err, s.close())
 	}
-	// The dump comes first, because the instances give up their seats and leases in the database when their client is closed.
+	// The dump comes first, because the instances give up their memberships and leases in the database when their
+	// client closes.
 	return errors.Join(db.Dump(ctx, dir), s.close(), samples.Pack(filepath.Join(dir, logFile)))
 }
 
@@ -222,15 +223,15 @@ func awaitHeld(event string) step {
 }
 
 // awaitShares waits until each of two instances has two partitions.
-var awaitShares = awaitSeats(`"partitions":\[\d,\d\]`)
+var awaitShares = awaitMembers(`"partitions":\[\d,\d\]`)
 
-// awaitSeats waits until the seats of two instances match a pattern.
-func awaitSeats(pattern string) step {
+// awaitMembers waits until the membership records of two instances match a pattern.
+func awaitMembers(pattern string) step {
 	return awaitStored(map[string]string{name + "/instance-0": pattern, name + "/instance-1": pattern})
 }
 
-// awaitSeat waits until the seat of the only instance matches a pattern.
-func awaitSeat(pattern string) step {
+// awaitMember waits until the membership record of the only instance matches a pattern.
+func awaitMember(pattern string) step {
 	return awaitStored(map[string]string{name + "/instance-0": pattern})
 }
 

@@ -16,12 +16,12 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// Server says where the server is and how patiently to listen to it.
+// Server says where the server is and how long to wait for it.
 type Server struct {
 	Addr, User, Password string
 	TLS                  bool
 	Quiet                time.Duration // a stream silent for so long has said what it had to say
-	Patience             time.Duration // the longest wait for a call or an expected message
+	CallTimeout          time.Duration // the longest wait for a call or an expected message
 	// Settle is a pause before each call and each later request. In virtual time it lets the server finish its work.
 	Settle time.Duration
 	// Dial connects to the server. The default is the network of the operating system.
@@ -78,7 +78,7 @@ func Start(ctx context.Context, server Server) (*Session, error) {
 	if err != nil {
 		return nil, err
 	}
-	s := &Session{server: server, conn: conn, ctx: ctx, log: newTranscript(server.Addr), limit: server.Patience}
+	s := &Session{server: server, conn: conn, ctx: ctx, log: newTranscript(server.Addr), limit: server.CallTimeout}
 	return s.As(server.User, server.Password), nil
 }
 
@@ -141,7 +141,7 @@ func (s *Session) Own() *Session {
 // Pause lets the server do what it does in its own time.
 func (s *Session) Pause(d time.Duration) {
 	select {
-	case <-time.After(min(d, s.server.Patience)):
+	case <-time.After(min(d, s.server.CallTimeout)):
 	case <-s.ctx.Done():
 	}
 }

@@ -14,7 +14,8 @@ import (
 	"github.com/goeventstore/eventstore/messages"
 )
 
-// TestWhichRefusalsProveAbsence in package bridge has the rules. These tests check that the bridge knows their circumstances.
+// TestWhichRejectionsProveAbsence in package bridge has the rules. These tests check that the bridge knows their
+// circumstances.
 
 func refused(m *rpcpb.BatchRequest, text string) *rpcpb.BatchReply {
 	return &rpcpb.BatchReply{Id: m.GetId(), Result: &rpcpb.BatchReply_Error{Error: &rpcpb.Status{Message: text}}}
@@ -27,7 +28,7 @@ func peerOfMember(t *testing.T, s script) *peer {
 
 func TestOnlyAMemberWithoutAProxyIsBelieved(t *testing.T) {
 	t.Parallel()
-	refusals := map[string]func(c scriptedCall, m *rpcpb.BatchRequest) *rpc.Status{
+	rejections := map[string]func(c scriptedCall, m *rpcpb.BatchRequest) *rpc.Status{
 		"not leader": func(scriptedCall, *rpcpb.BatchRequest) *rpc.Status { return notLeader },
 		"not ready": func(c scriptedCall, m *rpcpb.BatchRequest) *rpc.Status {
 			c.send(refused(m, "Server Is Not Ready"))
@@ -44,7 +45,7 @@ func TestOnlyAMemberWithoutAProxyIsBelieved(t *testing.T) {
 		"a node behind Envoy": {true, "istio-envoy", false},
 		"a single address":    {false, "Kestrel", false},
 	} {
-		for kind, refuse := range refusals {
+		for kind, refuse := range rejections {
 			t.Run(name+", "+kind, func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
 					node := startScripted(t, "26.1.0", script{"BatchAppend": func(c scriptedCall) *rpc.Status {
@@ -98,7 +99,7 @@ func TestAMemberThatResignsMayHaveStoredWhatItHasNotRefused(t *testing.T) {
 }
 
 // The node checks a password for each call. And a redirect that ends the call proves something only for a lone append.
-func TestAfterARefusalACallTakesOneAppendAtATime(t *testing.T) {
+func TestAfterARejectionACallTakesOneAppendAtATime(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var calls atomic.Int32

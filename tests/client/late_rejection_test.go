@@ -32,9 +32,9 @@ func (c laggingConn) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// The first refusal makes the client move. The others arrive afterwards, and replacing the new connection would end all
-// subscriptions once more.
-func TestLateRefusalsOfAFormerLeaderKeepTheNewConnection(t *testing.T) {
+// The first rejection makes the client move. The others arrive afterwards, and replacing the new connection would end
+// all subscriptions once more.
+func TestLateRejectionsOfAFormerLeaderKeepTheNewConnection(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx := t.Context()
 		nodes := eventstoretest.Cluster(t, 3, eventstoretest.InMemory())
