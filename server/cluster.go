@@ -352,7 +352,7 @@ func (c *Cluster) removeNode(id int, n *clusterNode) {
 		c.slots[id].node = nil
 		w.Kill(id)
 	}
-	n.End()
+	n.Stop()
 	c.unlock()
 }
 
@@ -502,7 +502,7 @@ func (c *Cluster) ready(w *quorum.World) bool {
 			continue
 		case s.Committed != leaderStatus.Committed || s.Committed < 2:
 			return false
-		case !c.slots[id].node.Published(s.Committed) || !w.Settled(id):
+		case !c.slots[id].node.Published(s.Committed) || !w.IsStable(id):
 			return false
 		}
 

@@ -91,7 +91,7 @@ func (c *Cluster) checkElectable(w *quorum.World, id int) error {
 	for other, slot := range c.slots {
 		if w.Votes(other) {
 			voters++
-			reachable := w.InTouch(id, other) || (slot.restarting && w.Connected(id, other))
+			reachable := w.CanReach(id, other) || (slot.restarting && w.Connected(id, other))
 			if reachable {
 				reached++
 			}

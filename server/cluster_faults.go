@@ -81,7 +81,7 @@ func (c *Cluster) Partition(ids ...int) error {
 		}
 	}
 
-	w.Cut(ids...)
+	w.Partition(ids...)
 	return nil
 }
 

@@ -23,7 +23,7 @@ func TestALeaderIsNotReadyBeforeItHasLoadedItsGroups(t *testing.T) {
 	runCluster(t, 3, func(t *testing.T, c *testCluster) {
 		leader := c.running(c.leader())
 		leader.group(t, usualGroup("s"))
-		leader.groups.EndAll() // as before the writer of a new leader has noticed its role
+		leader.groups.StopAll() // as before the writer of a new leader has noticed its role
 		p := leader.peer(t)
 		for _, request := range []messages.Request{
 			messages.Of(messages.CreatePersistentSubscription, killedGroup("other", "g")),

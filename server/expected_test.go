@@ -40,6 +40,6 @@ const (
 	firstFrameDeadline     = time.Minute
 	maxConnections         = 1000
 	spareConnections       = 50
-	maxShareRequests       = 4096
+	maxQuotaRequests       = 4096
 	textTrusted            = "Trusted writes aren't accepted over the external TCP interface"
 )

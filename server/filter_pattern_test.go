@@ -71,7 +71,7 @@ func TestStoredGroupsKeepTheSyntaxOfGo(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			n := speaking(t, Dialect41())
 			n.groupWhere(t, &groups.Filter{ByType: true, Regexp: pattern}) // without DotNet, as earlier releases store it
-			n.groups.EndAll()
+			n.groups.StopAll()
 			require.NoError(t, n.groups.Load())
 			c := n.consumeLog(t)
 			n.peer(t).ofTypes("aä", "ab", "a]")
@@ -84,7 +84,7 @@ func TestANewGroupKeepsTheSyntaxOfDotNetWhenItIsLoaded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := speaking(t, Dialect41())
 		n.groupWhere(t, &groups.Filter{ByType: true, Regexp: `^(?!ab)a\w$`, DotNet: true})
-		n.groups.EndAll()
+		n.groups.StopAll()
 		require.NoError(t, n.groups.Load())
 		c := n.consumeLog(t)
 		n.peer(t).ofTypes("aä", "ab", "a]")

@@ -98,7 +98,7 @@ func TestASlowReaderIsDisconnected(t *testing.T) {
 
 // TestMoreThanAShareInOneSegment checks that the session waits for the writer and loses no request.
 func TestMoreThanAShareInOneSegment(t *testing.T) {
-	const count = maxShareRequests + 1000
+	const count = maxQuotaRequests + 1000
 	p := run(t, memnet.WithBuffer(8<<20)).peer(t)
 	var segment []byte
 	for i := range int64(count) {

@@ -28,8 +28,8 @@ func (s *Server) shutDown() (finish func()) {
 // delay.
 func (s *Server) dropClientsAndClose() {
 	s.tcp.DropSubscriptions()
-	s.groups.EndAll()
-	s.grpc.EndCalls()
+	s.groups.StopAll()
+	s.grpc.CancelCalls()
 
 	after := shutdownTime
 	if s.cluster != nil {

@@ -150,7 +150,7 @@ func TestTheSameWriteTwiceInOneSegment(t *testing.T) {
 				require.Equal(t, messages.Pong, p.reply(third).command)
 				require.Equal(t, at, time.Since(began))
 				require.NoError(t, m.Decode(p.reply(second).body))
-				require.Equal(t, core.RefusedWrite(messages.CommitTimeout, -1), m)
+				require.Equal(t, core.RejectedWrite(messages.CommitTimeout, -1), m)
 				require.Equal(t, want, time.Since(began), "sent after %s", at)
 				require.Equal(t, written(0, 0, -1), p.append("s", expected, "a"))
 			})

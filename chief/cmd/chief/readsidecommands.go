@@ -51,14 +51,14 @@ type (
 
 // Validate rejects a repeated --id flag. kong calls it while parsing the command line.
 func (f readSideFlag) Validate() error {
-	return program.RefuseRepetition(f, "run the command once for each read side")
+	return program.RejectRepetition(f, "run the command once for each read side")
 }
 
 func (f readSideFlag) value() string { return cmp.Or(f...) }
 
 // Validate rejects a repeated --shard flag. kong calls it while parsing the command line.
 func (f shardFlag) Validate() error {
-	return program.RefuseRepetition(f, "run the command once for each shard")
+	return program.RejectRepetition(f, "run the command once for each shard")
 }
 
 // chosenShards holds the flags that select a read side and, optionally, one of its shards.

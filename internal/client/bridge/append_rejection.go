@@ -25,7 +25,7 @@ const (
 
 // provesAbsence reports whether the failure proves that this attempt stored nothing. The client may then resend the
 // append without checking the stream first, so a false positive stores it twice. docs/maintainers/grpc.md gives the
-// reason for each condition, in "When a refusal proves that an append is absent".
+// reason for each condition, in "When a rejection proves that an append is absent".
 func (f appendFailure) provesAbsence() bool {
 	kind, _ := kindOf(f.err)
 	switch f.seen {

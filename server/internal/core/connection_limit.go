@@ -16,10 +16,10 @@ const (
 
 // Admission is the decision about a new connection. C identifies a connection.
 type Admission[C comparable] struct {
-	Full    bool // the limit was reached, which the caller logs
-	Evicted C    // the connection that the caller must close to free a slot, or the zero value
-	Spare   bool // the new connection may only serve health checks, until HasRoom reports true
-	Refused bool // the caller must close the new connection instead of adding it
+	Full     bool // the limit was reached, which the caller logs
+	Evicted  C    // the connection that the caller must close to free a slot, or the zero value
+	Spare    bool // the new connection may only serve health checks, until HasCapacity reports true
+	Rejected bool // the caller must close the new connection instead of adding it
 }
 
 // Admit decides whether to accept a new connection. At the limit, it evicts the connection that idlest returns by
@@ -32,9 +32,10 @@ func Admit[C comparable, V any](open map[C]V, idlest func() C) (a Admission[C]) 
 		delete(open, a.Evicted)
 	}
 	a.Spare = len(open) >= MaxConnections
-	a.Refused = len(open) >= MaxConnections+spareConnections
+	a.Rejected = len(open) >= MaxConnections+spareConnections
 	return a
 }
 
-// HasRoom reports whether a spare connection may serve all requests, given the number of open connections including it.
-func HasRoom(open int) bool { return open <= MaxConnections }
+// HasCapacity reports whether a spare connection may serve all requests, given the number of open connections including
+// it.
+func HasCapacity(open int) bool { return open <= MaxConnections }

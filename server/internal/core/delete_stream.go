@@ -25,11 +25,11 @@ func (w *writer) delete(r *Request) error {
 	}
 	switch d.result {
 	case streamDeleted:
-		r.Answer = RefusedWrite(messages.StreamDeleted, -1)
+		r.Answer = RejectedWrite(messages.StreamDeleted, -1)
 		return nil
 	case accepted:
 	default:
-		r.Answer = RefusedWrite(messages.WrongExpectedVersion, d.info.Last)
+		r.Answer = RejectedWrite(messages.WrongExpectedVersion, d.info.Last)
 		return nil
 	}
 

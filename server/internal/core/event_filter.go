@@ -73,9 +73,9 @@ func CompileFilter(of *groups.Filter) (f *Filter, err error) {
 	return f, nil
 }
 
-// Picks reports whether the filter matches an event. It returns a ReadError if the pattern exceeds its step limit. The
-// caller must then fail its read, because it can neither deliver nor skip the event safely.
-func (f *Filter) Picks(r *store.Record) (bool, error) {
+// Matches reports whether the filter matches an event. It returns a ReadError if the pattern exceeds its step limit.
+// The caller must then fail its read, because it can neither deliver nor skip the event safely.
+func (f *Filter) Matches(r *store.Record) (bool, error) {
 	if f == nil {
 		return true, nil
 	}
@@ -96,15 +96,15 @@ func (f *Filter) Picks(r *store.Record) (bool, error) {
 	return found, nil
 }
 
-// BeginTurn resets the filter's CPU budget. Call it before a series of matches that blocks other work.
-func (f *Filter) BeginTurn() {
+// ResetBudget resets the filter's CPU budget. Call it before a series of matches that blocks other work.
+func (f *Filter) ResetBudget() {
 	if f != nil {
 		f.steps = 0
 	}
 }
 
-// TurnIsOver reports whether the matches since BeginTurn have used up the CPU budget, so that the caller should yield.
-func (f *Filter) TurnIsOver() bool { return f != nil && f.steps >= stepBudget }
+// IsBudgetSpent reports whether the matches since ResetBudget have used up the CPU budget, so the caller should yield.
+func (f *Filter) IsBudgetSpent() bool { return f != nil && f.steps >= stepBudget }
 
 // Window is a filter with a scan limit. A page ends after Left events have been examined, whether or not they matched.
 type Window struct {

@@ -37,7 +37,7 @@ func (w *writer) redirect(request *Request) {
 		return
 	default:
 		request.NotReady = true
-		request.Answer = RefusedWrite(messages.CommitTimeout, -1) // some callers ignore NotReady
+		request.Answer = RejectedWrite(messages.CommitTimeout, -1) // some callers ignore NotReady
 	}
 	w.reply(request)
 }
@@ -105,6 +105,6 @@ func (w *writer) timeOutForwarded(now time.Time) {
 	r := w.replication
 	for len(r.forwarded) > 0 && !r.forwarded[0].due.After(now) {
 		f := r.takeForwarded(0)
-		w.replyTo(&f.Origin, &Outcome{Answer: RefusedWrite(messages.ForwardTimeout, -1)})
+		w.replyTo(&f.Origin, &Outcome{Answer: RejectedWrite(messages.ForwardTimeout, -1)})
 	}
 }

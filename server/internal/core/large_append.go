@@ -151,7 +151,7 @@ func (w *writer) finishLarge(err error) {
 	} else {
 		w.end = l.end
 		for i := range r.Write.Events[:min(maxCachedIDs, len(r.Write.Events))] {
-			w.ids.Add(r.Write.Events[i].ID, store.Place{Stream: r.Write.Stream, Number: l.first + int64(i)})
+			w.ids.Add(r.Write.Events[i].ID, store.EventRef{Stream: r.Write.Stream, Number: l.first + int64(i)})
 		}
 
 		w.streams = append(w.streams, r.Write.Stream)

@@ -44,8 +44,8 @@ func NewMember(c Cluster, id int, log *store.Memory, stored int, g *gate.Gate) *
 // Wake tells the writer that the state of the cluster has changed.
 func (m *Member) Wake() { Signal(m.changed) }
 
-// End marks the node as stopped. The caller must hold the cluster's lock.
-func (m *Member) End() { m.stopped = true }
+// Stop marks the node as stopped. The caller must hold the cluster's lock.
+func (m *Member) Stop() { m.stopped = true }
 
 // Published reports whether at least this many replicated log entries are readable on this node.
 func (m *Member) Published(entries int) bool { return m.published.Load() >= int64(entries) }

@@ -108,7 +108,7 @@ func (n *Node) viewAt(at, end int64) View {
 func (v View) IndexedPosition() (at int64, err error) {
 	at = min(v.At, v.Store.ScavengedTo())
 	err = v.LendingStore().LogBackward(store.Position{Commit: v.At + 1}, v.At, func(r *store.Record) bool {
-		if r.Kind == store.Blank || r.Kind == store.Pending {
+		if r.Kind == store.EmptyWrite || r.Kind == store.Pending {
 			return true
 		}
 		at = max(at, r.Commit)

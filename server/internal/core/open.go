@@ -87,7 +87,7 @@ const (
 func (w *writer) loadRecentIDs() error {
 	type used struct {
 		id    uuid.UUID
-		place store.Place
+		place store.EventRef
 	}
 
 	var tail []used
@@ -95,7 +95,7 @@ func (w *writer) loadRecentIDs() error {
 	tip := w.store.Tip()
 	err := w.staged().LendingStore().LogBackward(store.Position{Commit: tip.End}, tip.Commit, func(r *store.Record) bool {
 		if r.Kind == store.Event {
-			tail = append(tail, used{r.ID, store.Place{Stream: r.Stream, Number: r.Number}})
+			tail = append(tail, used{r.ID, store.EventRef{Stream: r.Stream, Number: r.Number}})
 			size += len(r.Encoded)
 		}
 		return len(tail) < tailIDs && size < tailBytes

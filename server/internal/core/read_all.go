@@ -257,12 +257,12 @@ func (r *allReader) add(e *store.Record) bool {
 		w.Left--
 		matched := !r.dialect.HiddenFromAll(e.Stream)
 		if matched {
-			matched, r.err = w.Picks(e)
+			matched, r.err = w.Matches(e)
 			if r.err != nil {
 				return false
 			}
 		}
-		if w.TurnIsOver() { // end the page early, because filtering blocks the connection's other requests
+		if w.IsBudgetSpent() { // end the page early, because filtering blocks the connection's other requests
 			w.Left = 0
 		}
 		if !matched {

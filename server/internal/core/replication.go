@@ -191,7 +191,7 @@ func (w *writer) lostLeadership(s *quorum.Status) {
 			case request.links != nil:
 				request.NotReady = true
 			case p.entries > s.Exposed || !w.rules(request).confirmsUncommitted():
-				request.Answer = RefusedWrite(messages.CommitTimeout, -1)
+				request.Answer = RejectedWrite(messages.CommitTimeout, -1)
 			case request.Answer.Result != messages.Success: // the rejection may be based on events that will be lost
 				request.NotReady = true
 			}
@@ -218,7 +218,7 @@ func (w *writer) becameLeader(s *quorum.Status) {
 	}
 
 	// In a new cluster, the log holds only epoch records, and the leader must write the initial events.
-	if slices.ContainsFunc(s.Log, func(e *quorum.Entry) bool { return !e.Begins }) {
+	if slices.ContainsFunc(s.Log, func(e *quorum.Entry) bool { return !e.StartsEpoch }) {
 		return
 	}
 	w.beginBatch()
@@ -278,7 +278,7 @@ func (w *writer) rejectScavenge(r *Request) {
 	replyAtStart := w.node.Dialect.Generation >= Generation50
 	switch {
 	case r.User.IsOperator():
-		r.Refusal = textNoScavenge
+		r.Rejection = textNoScavenge
 	case replyAtStart:
 		r.Scavenged = &pb.ScavengeDatabaseResponse{Result: pb.ScavengeDatabaseResponse_Unauthorized.Enum()}
 	default:
@@ -332,7 +332,7 @@ func (w *writer) replyToOverdue() {
 			if !request.canTimeOut() {
 				return false
 			}
-			request.Answer = RefusedWrite(messages.CommitTimeout, -1)
+			request.Answer = RejectedWrite(messages.CommitTimeout, -1)
 			w.reply(request)
 			return true
 		})

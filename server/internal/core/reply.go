@@ -31,13 +31,13 @@ type Outcome struct {
 	Answer      messages.AppendCompleted
 	Transaction int64         // the id of the transaction; for a write to a transaction it is set by the requester
 	Scavenged   proto.Message // the reply to a ScavengeDatabase, which has no Answer
-	Refusal     string        // why the request could not be stored; if it is set, Answer does not count
+	Rejection   string        // why the request could not be stored; if it is set, Answer does not count
 	NotReady    bool          // there is no leader; if it is set, Answer does not count
 }
 
 // Failed reports whether the request did not succeed. A write that timed out may still be committed.
 func (c *Outcome) Failed() bool {
-	return c.NotReady || c.Refusal != "" || c.Answer.Result != messages.Success
+	return c.NotReady || c.Rejection != "" || c.Answer.Result != messages.Success
 }
 
 // reply sends a request's outcome to its sender and returns the request to the pool. r must not be used afterward.

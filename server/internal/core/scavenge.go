@@ -152,7 +152,7 @@ func (s *scavenge) canRemove(r *store.Record) (bool, error) {
 // is the last event of any stream that is not hard-deleted, whatever its metadata says.
 func (s *scavenge) isObsolete(r *store.Record) (bool, error) {
 	switch {
-	case r.Kind == store.Void || r.Kind == store.Blank:
+	case r.Kind == store.EmptyCommit || r.Kind == store.EmptyWrite:
 		return true, nil
 	case r.Kind == store.Pending || r.Number == store.DeletedNumber:
 		// A transaction's Pending records must stay, because positions inside its commit refer to them.

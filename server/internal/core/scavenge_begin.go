@@ -30,7 +30,7 @@ func (n *Node) BeginScavenge(by *access.User) (id string, started bool, err erro
 			return "", false, errNoScavenge
 		}
 		return reply.GetScavengeId(), reply.GetResult() == pb.ScavengeDatabaseResponse_Started, nil
-	case <-n.RepliesEnded():
+	case <-n.RepliesStopped():
 		return "", false, errWriterStopped
 	}
 }

@@ -57,7 +57,7 @@ func (n *Node) AppendSeveral(s *Several) (Outcome, error) {
 	select {
 	case c := <-outcome:
 		return c, nil
-	case <-n.RepliesEnded():
+	case <-n.RepliesStopped():
 		return Outcome{}, errWriterStopped
 	}
 }
@@ -91,7 +91,7 @@ func (w *writer) appendSeveral(r *Request) error {
 	case repeated:
 		return w.repeatSeveral(r, decisions)
 	case failed:
-		r.Answer = RefusedWrite(messages.WrongExpectedVersion, -1)
+		r.Answer = RejectedWrite(messages.WrongExpectedVersion, -1)
 		return nil
 	}
 	return w.stageSeveral(r, decisions)
@@ -146,7 +146,7 @@ func (w *writer) repeatSeveral(r *Request, decisions []decision) error {
 			continue
 		}
 		if d.result == uncommittedRetry {
-			r.Answer = RefusedWrite(messages.CommitTimeout, -1)
+			r.Answer = RejectedWrite(messages.CommitTimeout, -1)
 			return nil
 		}
 

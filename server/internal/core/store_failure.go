@@ -27,12 +27,12 @@ func (w *writer) failBatch(batch []*Request, cause error) {
 		}
 
 		// If the rollback failed too, the batch may or may not be stored. A timeout tells the client exactly that.
-		r.Answer = RefusedWrite(messages.CommitTimeout, -1)
+		r.Answer = RejectedWrite(messages.CommitTimeout, -1)
 		switch {
 		case r.Command == messages.ScavengeDatabase && w.node.Dialect.Generation < Generation50:
 			r.Scavenged = scavengeCompleted(pb.ScavengeDatabaseCompleted_Failed, textNotStored)
 		case known || r.Command == messages.ScavengeDatabase:
-			r.Refusal = textNotStored
+			r.Rejection = textNotStored
 		}
 		w.reply(r)
 	}
@@ -49,7 +49,7 @@ func (w *writer) rollback(cause error) (known bool) {
 	}
 
 	w.end = w.store.Tip().End
-	w.ids.TakeBack(w.idsMark)
+	w.ids.RollbackTo(w.idsMark)
 	w.transactions.endBatch(false)
 	w.node.metadata.reset()
 

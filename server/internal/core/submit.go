@@ -72,14 +72,15 @@ func (n *Node) submitAndWait(r *Request) (messages.AppendCompleted, error) {
 	select {
 	case a := <-answer:
 		return a, nil
-	case <-n.RepliesEnded():
+	case <-n.RepliesStopped():
 		return messages.AppendCompleted{}, errWriterStopped
 	}
 }
 
-// RepliesEnded returns a channel that is closed once pending requests may never be answered. A standalone node replies
-// until its writer exits. A cluster node stops like a killed process, and answers nothing once it starts shutting down.
-func (n *Node) RepliesEnded() <-chan struct{} {
+// RepliesStopped returns a channel that is closed once pending requests may never be answered. A standalone node
+// replies until its writer exits. A cluster node stops like a killed process, and answers nothing once it starts
+// shutting down.
+func (n *Node) RepliesStopped() <-chan struct{} {
 	if n.InCluster() {
 		return n.Stop
 	}

@@ -25,7 +25,7 @@ func (w *writer) writeTransaction(r *Request) error {
 	t := w.transactions.find(r.Transaction)
 	switch {
 	case w.node.Dialect.Generation >= Generation20 && (t == nil || !w.node.Access.Allowed(r.User, t.stream, access.Write)):
-		r.Answer = RefusedWrite(messages.AccessDenied, -1)
+		r.Answer = RejectedWrite(messages.AccessDenied, -1)
 		return nil
 	case t == nil:
 		return nil // before 20.6, a write to an unknown transaction succeeds and its events are discarded
@@ -49,7 +49,7 @@ func (w *writer) writeTransaction(r *Request) error {
 func (w *writer) commitTransaction(r *Request) error {
 	t := w.transactions.find(r.Transaction)
 	if t == nil || !w.node.Access.Allowed(r.User, t.stream, access.Write) {
-		r.Answer = RefusedWrite(messages.AccessDenied, -1)
+		r.Answer = RejectedWrite(messages.AccessDenied, -1)
 		return nil
 	}
 
@@ -74,9 +74,9 @@ func (w *writer) commitTransaction(r *Request) error {
 
 	switch d.result {
 	case streamDeleted:
-		r.Answer = RefusedWrite(messages.StreamDeleted, -1)
+		r.Answer = RejectedWrite(messages.StreamDeleted, -1)
 	case wrongVersion:
-		r.Answer = RefusedWrite(messages.WrongExpectedVersion, d.info.Last)
+		r.Answer = RejectedWrite(messages.WrongExpectedVersion, d.info.Last)
 	case idempotent, uncommittedRetry:
 		// A repeated commit succeeds even if the first is still only staged. EventStoreDB commits in two steps, and has
 		// finished the first commit by the time it checks the second.
@@ -107,7 +107,7 @@ func (w *writer) appendTransaction(r *Request, t *transaction, d *decision, reco
 	}
 
 	if len(records) == 0 {
-		records = []store.Record{{Kind: store.Void, Commit: commit, Prepare: commit}}
+		records = []store.Record{{Kind: store.EmptyCommit, Commit: commit, Prepare: commit}}
 	}
 	if err := w.stageRecords(commitSize, records); err != nil {
 		return err

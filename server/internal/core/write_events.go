@@ -274,13 +274,13 @@ func (d *decision) acceptDeleted(expected int64) {
 func (w *writer) applyDecision(r *Request, d *decision) (err error) {
 	switch d.result {
 	case streamDeleted:
-		r.Answer = RefusedWrite(messages.StreamDeleted, -1)
+		r.Answer = RejectedWrite(messages.StreamDeleted, -1)
 	case wrongVersion:
-		r.Answer = RefusedWrite(messages.WrongExpectedVersion, d.info.Last)
+		r.Answer = RejectedWrite(messages.WrongExpectedVersion, d.info.Last)
 	case idempotent:
 		r.Answer, err = w.repeatedWrite(w.rules(r), r.Write.Stream, d)
 	case uncommittedRetry:
-		r.Answer = RefusedWrite(messages.CommitTimeout, -1)
+		r.Answer = RejectedWrite(messages.CommitTimeout, -1)
 	default:
 		err = w.appendEvents(r, d)
 	}
@@ -301,7 +301,7 @@ func (w *writer) appendEvents(r *Request, d *decision) error {
 	var position int64
 	if len(m.Events) == 0 {
 		// Even an empty write occupies a position in the log.
-		position, err = w.stagePlaceholder(store.Blank, recordSize(m.Stream, &messages.NewEvent{}))
+		position, err = w.stagePlaceholder(store.EmptyWrite, recordSize(m.Stream, &messages.NewEvent{}))
 	}
 	for i := range m.Events {
 		if err == nil {
@@ -351,8 +351,8 @@ func completed(first, last, position int64) messages.AppendCompleted {
 	}
 }
 
-// RefusedWrite returns the reply to a failed write. current is the last event number of the stream.
-func RefusedWrite(result messages.OperationResult, current int64) messages.AppendCompleted {
+// RejectedWrite returns the reply to a failed write. current is the last event number of the stream.
+func RejectedWrite(result messages.OperationResult, current int64) messages.AppendCompleted {
 	return messages.AppendCompleted{
 		Result:         result,
 		Message:        rejectionMessage(result),

@@ -274,7 +274,7 @@ func (w *writer) stageAll(batch []*Request) error {
 func (w *writer) beginBatch() {
 	w.streams = w.streams[:0]
 	w.batchTime = w.now()
-	w.idsMark = w.ids.Mark()
+	w.idsMark = w.ids.Savepoint()
 }
 
 // notifyCommit finishes a stored batch and tells the Node.OnCommit callbacks which streams have new events.
@@ -358,7 +358,7 @@ func (w *writer) put(records []store.Record) error {
 			continue
 		}
 		if !w.skipIDs {
-			w.ids.Add(r.ID, store.Place{Stream: r.Stream, Number: r.Number})
+			w.ids.Add(r.ID, store.EventRef{Stream: r.Stream, Number: r.Number})
 		}
 		if n := len(w.streams); n == 0 || w.streams[n-1] != r.Stream {
 			w.streams = append(w.streams, r.Stream)

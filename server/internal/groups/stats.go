@@ -11,18 +11,18 @@ import (
 
 // Stats are the statistics of a group.
 type Stats struct {
-	Settings   Settings
-	Status     string // in EventStoreDB's wording, such as "Live" or "Behind, ReplayingParkedMessages"
-	PerSecond  int    // messages sent since the last call of Stats
-	Total      int64  // messages sent
-	SinceLast  int64  // messages sent since the last call of Stats
-	Checkpoint int64  // the last checkpoint that this server has submitted for writing, or -1
-	LastKnown  int64  // the highest number that the group has seen, -1 if there is none
-	Buffered   int    // events in the buffer
-	Aside      int    // events in the live buffer
-	Retrying   int
-	InFlight   int // outstanding messages
-	Consumers  []ConsumerStats
+	Settings     Settings
+	Status       string // in EventStoreDB's wording, such as "Live" or "Behind, ReplayingParkedMessages"
+	PerSecond    int    // messages sent since the last call of Stats
+	Total        int64  // messages sent
+	SinceLast    int64  // messages sent since the last call of Stats
+	Checkpoint   int64  // the last checkpoint that this server has submitted for writing, or -1
+	LastKnown    int64  // the highest number that the group has seen, -1 if there is none
+	Buffered     int    // events in the buffer
+	LiveBuffered int    // events in the live buffer
+	Retrying     int
+	InFlight     int // outstanding messages
+	Consumers    []ConsumerStats
 
 	// These fields hold Checkpoint and LastKnown as strings, or "" if there is no value. A group on $all reports log
 	// positions here, and -1 in the numeric fields.
@@ -66,7 +66,7 @@ func (g *Group) Stats() Stats {
 		CheckpointText: numberText(g.checkpoint),
 		LastKnownText:  numberText(g.lastKnown),
 		Buffered:       g.buffer.len(),
-		Aside:          g.liveBuffer.n,
+		LiveBuffered:   g.liveBuffer.n,
 		Retrying:       g.retrying.len(),
 		InFlight:       g.table.size,
 	}

@@ -221,7 +221,7 @@ func (s *Service) readForGroup(g *group) {
 			if err := g.readLogPage(v, r.Count); !s.succeeded(err) {
 				return
 			}
-			if g.filter.TurnIsOver() {
+			if g.filter.IsBudgetSpent() {
 				break
 			}
 			continue

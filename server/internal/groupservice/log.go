@@ -42,7 +42,7 @@ func isForLogGroups(r *store.Record) bool {
 // deliverLog passes the events committed since the previous call to all groups on $all.
 func (t *topic) deliverLog(v core.View) error {
 	for _, g := range t.groups {
-		g.filter.BeginTurn()
+		g.filter.ResetBudget()
 	}
 
 	return v.Store.Log(t.nextInLog, v.At, func(r *store.Record) bool {
@@ -60,7 +60,7 @@ func (t *topic) deliverLog(v core.View) error {
 func (g *group) deliverNew(v core.View, r *store.Record) {
 	switch {
 	case g.filterErr != nil:
-	case g.filter.TurnIsOver():
+	case g.filter.IsBudgetSpent():
 		// The filter has used up its time budget, and is holding up all other groups. Read the remaining events later.
 		g.FallBehind(r.Position())
 		g.service.readLater(g)
@@ -76,7 +76,7 @@ func (g *group) deliverNew(v core.View, r *store.Record) {
 // matches reports whether an event matches the group's filter. If the filter fails, the group drops its consumers and
 // stays stopped until it is updated or reloaded.
 func (g *group) matches(r *store.Record) bool {
-	matched, err := g.filter.Picks(r)
+	matched, err := g.filter.Matches(r)
 	if err != nil {
 		g.filterErr = err
 		g.service.node.Log.LogAttrs(context.Background(), slog.LevelError, "persistent subscription stopped", slog.String("group", g.key), slog.Any("err", err))
@@ -91,9 +91,9 @@ func (g *group) readLogPage(v core.View, count int) error {
 	// EventStoreDB scans up to CheckpointMax events to fill a page, so we do too.
 	records, bytes := min(max(count, int(g.Settings().CheckpointMax)), maxPageRecords), maxPageBytes
 
-	g.filter.BeginTurn()
+	g.filter.ResetBudget()
 	err := v.Store.Log(p.Next, v.At, func(r *store.Record) bool {
-		p.End = len(p.Matched) < count && records > 0 && bytes > 0 && !g.filter.TurnIsOver()
+		p.End = len(p.Matched) < count && records > 0 && bytes > 0 && !g.filter.IsBudgetSpent()
 		if !p.End {
 			return false
 		}

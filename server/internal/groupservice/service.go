@@ -251,8 +251,8 @@ func (s *Service) AllStats(stream string) []groups.Stats {
 	return all
 }
 
-// EndAll stops all groups and drops their consumers. The stored configuration, checkpoints and parked messages remain.
-func (s *Service) EndAll() {
+// StopAll stops all groups and drops their consumers. The stored configuration, checkpoints and parked messages remain.
+func (s *Service) StopAll() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 

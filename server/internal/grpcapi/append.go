@@ -142,8 +142,8 @@ func (d *singleWrite) write(c *call) error {
 	switch o := &d.outcome; {
 	case o.NotReady:
 		return errNotReady
-	case o.Refusal != "":
-		return rpc.NewStatus(rpc.Unknown, o.Refusal)
+	case o.Rejection != "":
+		return rpc.NewStatus(rpc.Unknown, o.Rejection)
 	case o.Answer.Result == messages.StreamDeleted:
 		return streamIsDeleted(d.stream)
 	case o.Answer.Result != messages.Success && o.Answer.Result != messages.WrongExpectedVersion:

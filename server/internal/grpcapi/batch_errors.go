@@ -43,9 +43,9 @@ func (w *batchWrite) failure() *rpcpb.Status {
 	case w.rejection == errNoMemory || w.rejection == errBatchTimeout: // reported as a timeout, so the client may retry
 	case w.rejection != nil:
 		return batchError(rpc.InvalidArgument, "BadRequest", &rpcpb.BatchReply_BadRequest{Message: w.rejection.Message})
-	case o.Refusal != "":
+	case o.Rejection != "":
 		status := batchError(rpc.Unknown, "Unknown", nil)
-		status.Message = o.Refusal
+		status.Message = o.Rejection
 		return status
 	case o.Answer.Result == messages.WrongExpectedVersion:
 		return batchError(rpc.AlreadyExists, "WrongExpectedVersion", w.conflict())

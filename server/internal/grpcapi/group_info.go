@@ -67,7 +67,7 @@ func (c *call) describeGroup(g *groups.Stats) *rpcpb.GroupInfo {
 
 		Status: g.Status, PerSecond: int32(g.PerSecond), Total: g.Total, SinceLast: g.SinceLast,
 		Checkpoint: g.CheckpointText, LastKnown: g.LastKnownText,
-		Buffered: int32(g.Buffered), BufferedLive: int64(g.Aside), Retrying: int32(g.Retrying),
+		Buffered: int32(g.Buffered), BufferedLive: int64(g.LiveBuffered), Retrying: int32(g.Retrying),
 		InFlight: int32(g.SlotsInUse()), Outstanding: int32(g.InFlight), Parked: c.Groups.ParkedCount(s.Stream, s.Group),
 	}
 

@@ -109,7 +109,7 @@ func (c *call) changeGroup(n groupName, change func(groupservice.Done)) (*rpcpb.
 	select {
 	case err := <-finished:
 		return &rpcpb.Empty{}, err
-	case <-c.Node.RepliesEnded():
+	case <-c.Node.RepliesStopped():
 		return nil, errShuttingDown
 	case <-c.ctx.Done():
 		return nil, c.ctx.Err()

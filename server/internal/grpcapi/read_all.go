@@ -91,7 +91,7 @@ func (r *readCall) walkLog(cursor *store.Position, filter *core.Filter, visit fu
 	}
 
 	records := 0
-	filter.BeginTurn()
+	filter.ResetBudget()
 	err := walk(*cursor, r.reader.At, func(e *store.Record) bool {
 		if e.Kind == store.Event && !visit(e) {
 			return false
@@ -102,7 +102,7 @@ func (r *readCall) walkLog(cursor *store.Position, filter *core.Filter, visit fu
 		}
 
 		records++
-		r.stopped = records == maxStepRecords || filter.TurnIsOver()
+		r.stopped = records == maxStepRecords || filter.IsBudgetSpent()
 		return !r.stopped
 	})
 	return cmp.Or(err, r.failed)
@@ -111,7 +111,7 @@ func (r *readCall) walkLog(cursor *store.Position, filter *core.Filter, visit fu
 // matches reports whether an event matches the filter. If evaluating the filter fails, it stores the error in r.failed
 // and returns false.
 func (r *readCall) matches(filter *core.Filter, e *store.Record) bool {
-	matched, err := filter.Picks(e)
+	matched, err := filter.Matches(e)
 	if err != nil {
 		r.failed = filterFailed(err)
 	}

@@ -86,7 +86,7 @@ type Server struct {
 	indexes  *indexes.Set
 	calls    atomic.Int64 // the number of open calls
 
-	shuttingDown chan struct{} // closed by EndCalls
+	shuttingDown chan struct{} // closed by CancelCalls
 	shutdownOnce sync.Once
 }
 
@@ -126,8 +126,8 @@ func New(cfg *Config) *Server {
 // Committed wakes the subscriptions to these streams. The writer calls it after each commit.
 func (s *Server) Committed(streams []string) { s.watchers.wake(streams) }
 
-// EndCalls makes waiting calls, such as subscriptions, fail with the status that the server is shutting down.
-func (s *Server) EndCalls() { s.shutdownOnce.Do(func() { close(s.shuttingDown) }) }
+// CancelCalls makes waiting calls, such as subscriptions, fail with the status that the server is shutting down.
+func (s *Server) CancelCalls() { s.shutdownOnce.Do(func() { close(s.shuttingDown) }) }
 
 // kurrent reports whether the server imitates KurrentDB over gRPC. It then follows the recordings of 26.1.0, rather
 // than those of EventStoreDB 23.10.6.

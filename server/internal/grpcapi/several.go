@@ -81,8 +81,8 @@ func severalMethod(read func(*severalAppend) error, conflict func([]core.Part) e
 		case outcome.NotReady:
 			_, leader := c.Host.Role()
 			return severalNotLeader(leader)
-		case outcome.Refusal != "":
-			return severalNotStored(outcome.Refusal)
+		case outcome.Rejection != "":
+			return severalNotStored(outcome.Rejection)
 		case outcome.Answer.Result == messages.WrongExpectedVersion:
 			return conflict(s.Parts)
 		case outcome.Failed():

@@ -36,8 +36,8 @@ type Transfer struct {
 }
 
 // Begin reserves size bytes for a transfer, and returns false if there is not enough memory. To free memory, it aborts
-// transfers whose clients are idle, longest idle first. A transfer may exceed the limit if it is the only one. The abort
-// function must interrupt the new transfer, and is never called after End.
+// transfers whose clients are idle, longest idle first. A transfer may exceed the limit if it is the only one. The
+// abort function must interrupt the new transfer, and is never called after End.
 func (m *Memory) Begin(size int64, abort func()) (*Transfer, bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

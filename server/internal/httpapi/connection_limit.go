@@ -37,7 +37,7 @@ func (s *connections) add(conn net.Conn, log *slog.Logger) (*connection, bool) {
 	s.mu.Lock()
 	a := core.Admit(s.open, s.idlest)
 	c := &connection{idleSince: time.Now(), spare: a.Spare}
-	if !a.Refused {
+	if !a.Rejected {
 		s.open[conn] = c
 	}
 	s.mu.Unlock()
@@ -52,7 +52,7 @@ func (s *connections) add(conn net.Conn, log *slog.Logger) (*connection, bool) {
 	if a.Evicted != nil {
 		_ = a.Evicted.Close()
 	}
-	return c, !a.Refused
+	return c, !a.Rejected
 }
 
 // idlest picks the connection to evict, which is the connection that has been idle longest. It returns nil if none has
@@ -95,7 +95,7 @@ func (s *connections) isSpare(r *http.Request) bool {
 
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	c.spare = c.spare && !core.HasRoom(len(s.open))
+	c.spare = c.spare && !core.HasCapacity(len(s.open))
 	return c.spare
 }
 

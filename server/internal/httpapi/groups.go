@@ -117,7 +117,7 @@ func (c *call) changeGroup(success int, t messageType, change func(done groupser
 	var o outcome
 	select {
 	case o = <-outcomes:
-	case <-c.node.RepliesEnded():
+	case <-c.node.RepliesStopped():
 		return response{status: http.StatusServiceUnavailable}
 	}
 
@@ -332,6 +332,6 @@ func (c *call) groupInfo(service *groupservice.Service) response {
 		[]hrefRel{{links.info, "detail"}, {links.replay, "replayParked"}},
 		c.fromSettings(&g.Settings), g.Settings.Stream, g.Settings.Group, g.Status, g.PerSecond,
 		links.parked, links.messages, g.Total, g.SinceLast, c.groupPositions(&g), g.Buffered,
-		g.Aside, g.Retrying, c.totalInFlight(&g), outstanding, connections, parked,
+		g.LiveBuffered, g.Retrying, c.totalInFlight(&g), outstanding, connections, parked,
 	})
 }

@@ -46,8 +46,8 @@ func memoryServer(t *testing.T, network *memnet.Network) string {
 	return s.Listener.Addr().String()
 }
 
-// TestIdleClientsLoseTheirMemory checks that a large body gets the memory of a body that does not end, and of a reply that is
-// not read.
+// TestIdleClientsLoseTheirMemory checks that a large body gets the memory of a body that does not end, and of a reply
+// that is not read.
 func TestIdleClientsLoseTheirMemory(t *testing.T) {
 	for name, request := range map[string]string{
 		"body":  "POST / HTTP/1.1\r\nHost: s\r\nContent-Length: 9000000\r\n\r\n" + string(make([]byte, 100_000)),

@@ -272,7 +272,7 @@ func (b *bench) steady() string {
 			switch {
 			case !m.Alive || !m.Known:
 				return fmt.Sprintf("%d takes %d for dead", id, m.Node)
-			case (m.State == Master) != (m.Node == leader), !b.world.Settled(m.Node), m.State != b.world.Status(m.Node).State:
+			case (m.State == Master) != (m.Node == leader), !b.world.IsStable(m.Node), m.State != b.world.Status(m.Node).State:
 				return fmt.Sprintf("%d takes %d for a %s", id, m.Node, m.State)
 			}
 		}

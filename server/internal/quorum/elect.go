@@ -222,7 +222,7 @@ func (n *node) startEpoch(ballot int) {
 	}
 
 	at := n.epoch.Position
-	n.log = append(n.log, &Entry{Leader: n.epoch, Begins: true, Commit: at, End: at + EpochSize})
+	n.log = append(n.log, &Entry{Leader: n.epoch, StartsEpoch: true, Commit: at, End: at + EpochSize})
 	n.world.host.Changed(n.id)
 	n.sendToReplicas()
 	n.commit()

@@ -114,9 +114,9 @@ func (w *World) Resume(id int) {
 	w.host.Changed(id)
 }
 
-// Cut moves the given nodes into a new network partition until Heal is called. They can reach each other, but no other
-// node, not even one that an earlier call has isolated.
-func (w *World) Cut(ids ...int) {
+// Partition moves the given nodes into a new network partition until Heal is called. They can reach each other, but no
+// other node, not even one that an earlier call has isolated.
+func (w *World) Partition(ids ...int) {
 	partition := 0
 	for _, n := range w.nodes {
 		partition = max(partition, n.partition+1)

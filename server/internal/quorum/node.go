@@ -155,8 +155,8 @@ func (w *World) Status(id int) Status {
 	}
 }
 
-// Settled reports whether a node has reached a stable state, which it leaves only if the cluster changes.
-func (w *World) Settled(id int) bool {
+// IsStable reports whether a node has reached a stable state, which it leaves only if the cluster changes.
+func (w *World) IsStable(id int) bool {
 	switch n := w.nodes[id]; n.state {
 	case Master, Slave, ReadOnlyReplica:
 		return true

@@ -53,7 +53,7 @@ func (w *World) Promote(id int) (done bool) {
 		}
 
 		switch {
-		case !w.InTouch(id, other.id):
+		case !w.CanReach(id, other.id):
 			n.declareDead(other)
 		case other.state == PreMaster:
 			return false
@@ -80,7 +80,7 @@ func (w *World) EndPromotion() { w.promoted = nil }
 // declareDead makes all nodes that n can reach treat an unreachable leader as dead, without waiting for their timeouts.
 func (n *node) declareDead(leader *node) {
 	for _, other := range n.world.nodes {
-		if m := other.view[leader.id]; n.world.InTouch(n.id, other.id) && m.Alive && m.State == Master {
+		if m := other.view[leader.id]; n.world.CanReach(n.id, other.id) && m.Alive && m.State == Master {
 			other.handleLoss(leader)
 		}
 	}
@@ -92,19 +92,19 @@ func (n *node) announce() (known bool) {
 	w := n.world
 	known = true
 	for _, other := range w.nodes {
-		if !w.InTouch(n.id, other.id) {
+		if !w.CanReach(n.id, other.id) {
 			continue
 		}
-		known = known && other.leader == n.id && w.Settled(other.id)
+		known = known && other.leader == n.id && w.IsStable(other.id)
 		for i, m := range other.view {
-			if w.InTouch(n.id, i) {
+			if w.CanReach(n.id, i) {
 				known = known && m.Alive && m.State == w.nodes[i].state
 			}
 		}
 	}
 
 	for _, other := range w.nodes {
-		if !known && other != n && w.InTouch(n.id, other.id) {
+		if !known && other != n && w.CanReach(n.id, other.id) {
 			n.sendGossip(other, true)
 			other.joinNow()
 		}
@@ -116,7 +116,7 @@ func (n *node) announce() (known bool) {
 // reachable node is already in an election.
 func (n *node) joinNow() {
 	for _, other := range n.world.nodes {
-		if n.world.InTouch(n.id, other.id) && other.promised > other.decided {
+		if n.world.CanReach(n.id, other.id) && other.promised > other.decided {
 			return
 		}
 	}
@@ -125,8 +125,8 @@ func (n *node) joinNow() {
 	}
 }
 
-// InTouch reports whether node a can reach node b: b is running, is not paused, and is in the same network partition.
-func (w *World) InTouch(a, b int) bool {
+// CanReach reports whether node a can reach node b: b is running, is not paused, and is in the same network partition.
+func (w *World) CanReach(a, b int) bool {
 	return w.nodes[b].up && !w.nodes[b].paused && w.Connected(a, b)
 }
 
@@ -141,7 +141,7 @@ func (w *World) Votes(id int) bool { return w.nodes[id].votes }
 func (w *World) Leads(id int) bool {
 	n := w.nodes[id]
 	for _, other := range w.nodes {
-		if w.InTouch(id, other.id) && other.promised > n.epoch.Ballot {
+		if w.CanReach(id, other.id) && other.promised > n.epoch.Ballot {
 			return false
 		}
 	}

@@ -15,11 +15,11 @@ import (
 func (b *bench) canLead(id int) bool {
 	votes := 0
 	for other := range b.world.Nodes() {
-		if b.world.InTouch(id, other) {
+		if b.world.CanReach(id, other) {
 			votes++
 		}
 	}
-	return b.world.InTouch(id, id) && b.world.isMajority(votes)
+	return b.world.CanReach(id, id) && b.world.isMajority(votes)
 }
 
 // TestPromoteInAnyState promotes nodes after random faults, while leaders write. It always succeeds in a few seconds,
@@ -68,7 +68,7 @@ func TestSimultaneousElectionsDoNotWaitForATimeout(t *testing.T) {
 			b.run(10 * time.Second)
 			require.Empty(t, b.steady())
 			old := b.leader()
-			b.world.Cut(old)
+			b.world.Partition(old)
 			for _, n := range b.world.nodes {
 				if n.id != old {
 					n.coordinate()

@@ -117,7 +117,7 @@ func TestEntriesOfAnEarlierEpochAreNotCommittedAlone(t *testing.T) {
 		b.run(5 * time.Second)
 		require.Empty(t, b.steady())
 
-		b.world.Cut(0, 1)
+		b.world.Partition(0, 1)
 		x := b.propose(0)
 		b.run(linkDelay)
 		require.Same(t, x, b.last(1))
@@ -125,10 +125,10 @@ func TestEntriesOfAnEarlierEpochAreNotCommittedAlone(t *testing.T) {
 		b.world.Prefer(3, 2)
 		b.until(func() bool { return b.world.nodes[3].leads })
 		b.world.Kill(3)
-		require.True(t, b.last(3).Begins)
+		require.True(t, b.last(3).StartsEpoch)
 
 		b.world.Heal()
-		b.world.Cut(0, 2, 4)
+		b.world.Partition(0, 2, 4)
 		b.world.Prefer(0, 3)
 		b.until(func() bool { n := b.world.nodes[0]; return n.leads && n.epoch.Ballot > b.last(3).Leader.Ballot })
 		b.world.Kill(4)
@@ -143,7 +143,7 @@ func TestEntriesOfAnEarlierEpochAreNotCommittedAlone(t *testing.T) {
 
 		b.start(3)
 		b.start(4)
-		b.world.Cut(0, 2)
+		b.world.Partition(0, 2)
 		b.until(func() bool { n := b.world.nodes[3]; return n.leads && n.epoch.Ballot > b.last(0).Leader.Ballot })
 		b.run(time.Second)
 		require.NotContains(t, b.history, x)
@@ -189,7 +189,7 @@ func TestAReplicaThatMissesAnElection(t *testing.T) {
 		old := b.leader()
 		by, deaf := (old+1)%5, (old+2)%5
 		b.slowLink(old, by, 50*time.Millisecond)
-		b.world.Cut(deaf)
+		b.world.Partition(deaf)
 		b.world.nodes[by].coordinate()
 		b.run(2*linkDelay + promiseWait + linkDelay)
 		b.world.Heal()

@@ -25,7 +25,7 @@ func (b *bench) do(what, id int) (proposed []*Entry) {
 	case 4:
 		b.world.Resume(id)
 	case 5:
-		b.world.Cut(id)
+		b.world.Partition(id)
 	case 6:
 		b.world.Heal()
 	default:
@@ -104,7 +104,7 @@ func TestElectionsInARow(t *testing.T) {
 			// The leader is gone, or another node believes so.
 			switch leader := b.leader(); random.IntN(4) {
 			case 0, 1:
-				b.world.Cut(random.Perm(size)[:1+random.IntN(size-1)]...)
+				b.world.Partition(random.Perm(size)[:1+random.IntN(size-1)]...)
 				b.run(300 * time.Millisecond)
 				if random.IntN(2) == 0 {
 					b.world.Heal()

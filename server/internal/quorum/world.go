@@ -39,17 +39,17 @@ type World struct {
 
 // Entry is an immutable element of the replicated log. It holds one commit of the leader's server or starts an epoch.
 type Entry struct {
-	Leader  Epoch // the epoch in which the entry was written
-	Begins  bool  // true if the entry marks the start of that epoch
-	Commit  int64 // the position of the entry's last commit
-	End     int64 // the position after the entry
-	Records []store.Record
+	Leader      Epoch // the epoch in which the entry was written
+	StartsEpoch bool  // true if the entry marks the start of that epoch
+	Commit      int64 // the position of the entry's last commit
+	End         int64 // the position after the entry
+	Records     []store.Record
 }
 
 // Stored returns the records that a server stores for the entry.
 func (e *Entry) Stored() []store.Record {
-	if e.Begins {
-		return []store.Record{{Kind: store.Void, Commit: e.Commit, Prepare: e.Commit}}
+	if e.StartsEpoch {
+		return []store.Record{{Kind: store.EmptyCommit, Commit: e.Commit, Prepare: e.Commit}}
 	}
 	return e.Records
 }

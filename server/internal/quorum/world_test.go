@@ -142,7 +142,7 @@ func TestASplitBrain(t *testing.T) {
 	b := newBench(t, 3, 2)
 	b.run(3 * time.Second)
 	old := b.leader()
-	b.world.Cut(old)
+	b.world.Partition(old)
 	lost := b.propose(old)
 	b.run(2 * time.Second)
 	require.Equal(t, Master, b.world.Status(old).State)

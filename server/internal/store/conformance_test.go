@@ -272,7 +272,7 @@ func testMetastream(t *testing.T, l *log) {
 func testVoid(t *testing.T, l *log) {
 	t.Helper()
 	l.stage("a", 0)
-	require.NoError(t, l.Stage(125, store.Record{Kind: store.Void, Commit: 110, Prepare: 110}))
+	require.NoError(t, l.Stage(125, store.Record{Kind: store.EmptyCommit, Commit: 110, Prepare: 110}))
 	l.commit()
 	require.Equal(t, store.Tip{Commit: 110, End: 125}, l.Tip())
 	require.Equal(t, []string{"0@a", ""}, l.forward(0, 110))
@@ -399,7 +399,7 @@ func testScavenge(t *testing.T, l *log) {
 		l.stage("b", i)
 		l.stage(fmt.Sprint("c", i), 0)
 	}
-	require.NoError(t, l.Stage(l.end+5, store.Record{Kind: store.Void, Commit: l.end, Prepare: l.end}))
+	require.NoError(t, l.Stage(l.end+5, store.Record{Kind: store.EmptyCommit, Commit: l.end, Prepare: l.end}))
 	l.end += 5
 	l.stage("d", 0)
 	l.stage("$$d", 0)
@@ -584,11 +584,11 @@ func testConcurrency(t *testing.T, l *log) {
 func TestIDsRememberTheFirstUse(t *testing.T) {
 	t.Parallel()
 	ids := store.NewIDs(store.IDsLimit)
-	ids.Add(id("a", 0), store.Place{Stream: "a", Number: 0})
-	ids.Add(id("a", 0), store.Place{Stream: "b", Number: 7})
+	ids.Add(id("a", 0), store.EventRef{Stream: "a", Number: 0})
+	ids.Add(id("a", 0), store.EventRef{Stream: "b", Number: 7})
 	place, known := ids.Find(id("a", 0))
 	require.True(t, known)
-	require.Equal(t, store.Place{Stream: "a", Number: 0}, place)
+	require.Equal(t, store.EventRef{Stream: "a", Number: 0}, place)
 	_, known = ids.Find(id("a", 1))
 	require.False(t, known)
 }
@@ -597,7 +597,7 @@ func TestIDsForgetTheOldest(t *testing.T) {
 	t.Parallel()
 	ids := store.NewIDs(30 * 10) // room for ten ids of a stream with a name of one character
 	for n := range int64(1000) {
-		ids.Add(id("a", n), store.Place{Stream: "a", Number: n})
+		ids.Add(id("a", n), store.EventRef{Stream: "a", Number: n})
 		require.Equal(t, min(int(n)+1, 10), ids.Len())
 	}
 	for n := range int64(1000) {

@@ -145,7 +145,7 @@ func TestDiskAndMemoryDoTheSame(t *testing.T) {
 						choice := rand.New(rand.NewPCG(luck, 0))
 						found, err := s.Scavenge(func(r *store.Record) (bool, error) {
 							drop := choice.IntN(3) > 0
-							return drop && r.Number != last[r.Stream] && r.Kind != store.Pending || r.Kind == store.Void, nil
+							return drop && r.Number != last[r.Stream] && r.Kind != store.Pending || r.Kind == store.EmptyCommit, nil
 						})
 						require.NoError(t, err)
 						for more := true; more; {

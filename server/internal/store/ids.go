@@ -6,8 +6,8 @@ import (
 	"github.com/google/uuid"
 )
 
-// Place is the stream and the number of an event.
-type Place struct {
+// EventRef is the stream and the number of an event.
+type EventRef struct {
 	Stream string
 	Number int64
 }
@@ -47,7 +47,7 @@ type bucket struct {
 
 type idEntry struct {
 	id uuid.UUID
-	Place
+	EventRef
 }
 
 // idOverhead is how many bytes each cached ID counts toward the size limit. Its stream name counts too, at twice its
@@ -72,18 +72,18 @@ func (m *IDs) Len() int { return int(m.end - m.oldest) }
 func (m *IDs) Prefetch(id uuid.UUID) { m.prefetched = m.bucket(m.hash(id)).overflow }
 
 // Find returns the stream and number of the first event that used an ID.
-func (m *IDs) Find(id uuid.UUID) (Place, bool) {
+func (m *IDs) Find(id uuid.UUID) (EventRef, bool) {
 	hash := m.hash(id)
 	if r := m.lookup(id, hash); r != nil {
-		return r.Place, true
+		return r.EventRef, true
 	}
 	m.missed.id = id
 	m.missed.hash = hash
-	return Place{}, false
+	return EventRef{}, false
 }
 
 // Add records the stream and number of an event, unless its ID is already cached.
-func (m *IDs) Add(id uuid.UUID, p Place) {
+func (m *IDs) Add(id uuid.UUID, p EventRef) {
 	hash := m.missed.hash
 	if hash == 0 || m.missed.id != id {
 		hash = m.hash(id)
@@ -103,18 +103,18 @@ func (m *IDs) Add(id uuid.UUID, p Place) {
 
 	for m.size > m.limit {
 		r := m.at(m.oldest)
-		m.size -= cost(r.Place)
+		m.size -= cost(r.EventRef)
 		*r = idEntry{}
 		m.oldest++
 	}
 }
 
-// Mark returns the current state, for TakeBack.
-func (m *IDs) Mark() uint32 { return m.end }
+// Savepoint returns the current state, for RollbackTo.
+func (m *IDs) Savepoint() uint32 { return m.end }
 
-// TakeBack removes the IDs that were added after a mark, because their events were not stored. It does not restore
-// older IDs that were evicted in the meantime.
-func (m *IDs) TakeBack(mark uint32) {
+// RollbackTo removes the IDs that were added after a savepoint, because their events were not stored. It does not
+// restore older IDs that were evicted in the meantime.
+func (m *IDs) RollbackTo(mark uint32) {
 	m.missed.hash = 0
 	if m.end == mark {
 		return
@@ -123,7 +123,7 @@ func (m *IDs) TakeBack(mark uint32) {
 	for m.end != mark && m.Len() > 0 {
 		m.end--
 		r := m.at(m.end)
-		m.size -= cost(r.Place)
+		m.size -= cost(r.EventRef)
 		*r = idEntry{}
 	}
 	m.resize(len(m.ring)) // rebuild the hash table without the removed IDs
@@ -193,4 +193,4 @@ func (m *IDs) resize(n int) {
 	}
 }
 
-func cost(p Place) int { return idOverhead + 2*len(p.Stream) }
+func cost(p EventRef) int { return idOverhead + 2*len(p.Stream) }

@@ -17,10 +17,10 @@ import (
 type knownIDs struct {
 	limit, size int
 	order       []uuid.UUID
-	places      map[uuid.UUID]store.Place
+	places      map[uuid.UUID]store.EventRef
 }
 
-func (m *knownIDs) add(id uuid.UUID, p store.Place) {
+func (m *knownIDs) add(id uuid.UUID, p store.EventRef) {
 	if _, known := m.places[id]; known {
 		return
 	}
@@ -43,11 +43,11 @@ func TestIDsFollowTheirModel(t *testing.T) {
 		r := rand.New(rand.NewPCG(seed, seed))
 		limit := 1 << (8 + r.IntN(10))
 		ids := store.NewIDs(limit)
-		model := knownIDs{limit: limit, places: make(map[uuid.UUID]store.Place)}
+		model := knownIDs{limit: limit, places: make(map[uuid.UUID]store.EventRef)}
 		universe := 1 + r.IntN(2*limit/30)
 		for n := range 5000 {
 			id := uuid.UUID{0: byte(r.IntN(universe)), 1: byte(r.IntN(universe) >> 8), 15: 1}
-			p := store.Place{Stream: strings.Repeat("s", r.IntN(20)), Number: int64(n)}
+			p := store.EventRef{Stream: strings.Repeat("s", r.IntN(20)), Number: int64(n)}
 			if r.IntN(1000) == 0 {
 				p.Stream = strings.Repeat("s", limit)
 			}
@@ -78,7 +78,7 @@ func BenchmarkIDs(b *testing.B) {
 		n++
 		binary.BigEndian.PutUint64(id[:], n*0x9E3779B97F4A7C15) // not in ascending order
 		if _, known := ids.Find(id); !known {
-			ids.Add(id, store.Place{Stream: "bench", Number: int64(n)})
+			ids.Add(id, store.EventRef{Stream: "bench", Number: int64(n)})
 		}
 	}
 }
@@ -88,14 +88,14 @@ func TestIDsAreTakenBack(t *testing.T) {
 	t.Parallel()
 	ids := store.NewIDs(30 * 100)
 	for n := range int64(50) {
-		ids.Add(id("a", n), store.Place{Stream: "a", Number: n})
+		ids.Add(id("a", n), store.EventRef{Stream: "a", Number: n})
 	}
 	for round := range int64(2000) {
-		mark := ids.Mark()
+		mark := ids.Savepoint()
 		for n := range int64(40) {
-			ids.Add(id("b", 40*round+n), store.Place{Stream: "b", Number: n})
+			ids.Add(id("b", 40*round+n), store.EventRef{Stream: "b", Number: n})
 		}
-		ids.TakeBack(mark)
+		ids.RollbackTo(mark)
 		_, known := ids.Find(id("b", 40*round))
 		require.False(t, known)
 	}
@@ -105,10 +105,10 @@ func TestIDsAreTakenBack(t *testing.T) {
 		require.True(t, known, n)
 	}
 	// With more ids than it can hold, the oldest are forgotten, and so are those that were taken back.
-	mark := ids.Mark()
+	mark := ids.Savepoint()
 	for n := range int64(1000) {
-		ids.Add(id("c", n), store.Place{Stream: "c", Number: n})
+		ids.Add(id("c", n), store.EventRef{Stream: "c", Number: n})
 	}
-	ids.TakeBack(mark)
+	ids.RollbackTo(mark)
 	require.Zero(t, ids.Len())
 }

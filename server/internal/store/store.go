@@ -29,14 +29,15 @@ type Kind uint8
 const (
 	// Event is an event of a stream.
 	Event Kind = iota
-	// Void is the commit of a transaction without events. It only occupies a position.
-	Void
+	// EmptyCommit is the commit of a transaction without events. It only occupies a position.
+	EmptyCommit
 	// Pending is a part of a transaction, such as its start or an event, at the position where it was written. It does
 	// not advance Tip.Commit. Committing the transaction adds its events again, as Event records. The epoch record of a
 	// standalone server is also Pending.
 	Pending
-	// Blank is a write without events. It counts for the end of the log that reads report, but not for subscriptions.
-	Blank
+	// EmptyWrite is a write without events. It counts for the end of the log that reads report, but not for
+	// subscriptions.
+	EmptyWrite
 )
 
 // Record is a record of the log. It never changes once it is staged. Readers share it and the memory that it refers to.

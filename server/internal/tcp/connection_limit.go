@@ -27,7 +27,7 @@ func (s *Server) serveConn(conn net.Conn) {
 	s.mu.Lock()
 	a := core.Admit(s.sessions, s.idlest)
 	c.overLimit = a.Spare
-	rejected := a.Refused || s.closed
+	rejected := a.Rejected || s.closed
 	if !rejected {
 		s.sessions[c] = struct{}{}
 	}
@@ -92,6 +92,6 @@ func (c *session) withinConnectionLimit(command messages.Command) bool {
 
 	c.server.mu.Lock()
 	defer c.server.mu.Unlock()
-	c.overLimit = !core.HasRoom(len(c.server.sessions))
+	c.overLimit = !core.HasCapacity(len(c.server.sessions))
 	return !c.overLimit
 }

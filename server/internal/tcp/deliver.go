@@ -73,7 +73,7 @@ func (c *session) deliverAll(b *batch, view func() core.View) error {
 		if more {
 			c.requeue(sub)
 		}
-		if sub.filter.TurnIsOver() { // a slow filter must not delay replies and heartbeats
+		if sub.filter.IsBudgetSpent() { // a slow filter must not delay replies and heartbeats
 			break
 		}
 	}
@@ -110,9 +110,9 @@ func (c *session) deliver(sub *subscription, v core.View, b *batch) (more bool, 
 	narrow := c.numbers32()
 	var encodeErr, filterErr error
 
-	sub.filter.BeginTurn()
+	sub.filter.ResetBudget()
 	yield := func(r *store.Record) bool {
-		if len(b.events) >= limit || sub.filter.TurnIsOver() {
+		if len(b.events) >= limit || sub.filter.IsBudgetSpent() {
 			more = true
 			return false
 		}
@@ -122,7 +122,7 @@ func (c *session) deliver(sub *subscription, v core.View, b *batch) (more bool, 
 
 		matched := sub.stream != "" || !c.server.dialect.HiddenFromAll(r.Stream)
 		if matched {
-			if matched, filterErr = sub.filter.Picks(r); filterErr != nil {
+			if matched, filterErr = sub.filter.Matches(r); filterErr != nil {
 				return false
 			}
 		}

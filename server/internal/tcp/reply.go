@@ -51,15 +51,15 @@ func (c *session) BodyReleased(size int) { c.out.releaseBytes(size) }
 
 // denyWrite replies to a write with "access denied" and releases the request.
 func (c *session) denyWrite(r *core.Request) {
-	r.Answer = core.RefusedWrite(messages.AccessDenied, -1)
+	r.Answer = core.RejectedWrite(messages.AccessDenied, -1)
 	c.send(c.appendReply(c.scratch[:0], &r.Origin, &r.Outcome))
 	c.server.node.Release(r)
 }
 
 // appendReply appends the reply frame for a request that the log writer handles. The caller must fill in its length.
 func (c *session) appendReply(b []byte, o *core.Origin, done *core.Outcome) []byte {
-	if done.Refusal != "" {
-		return append(messages.AppendFrameStart(b, messages.BadRequest, o.ID, nil), done.Refusal...)
+	if done.Rejection != "" {
+		return append(messages.AppendFrameStart(b, messages.BadRequest, o.ID, nil), done.Rejection...)
 	}
 	if done.NotReady {
 		b = messages.AppendFrameStart(b, messages.NotHandled, o.ID, nil)

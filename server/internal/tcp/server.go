@@ -40,9 +40,9 @@ type Config struct {
 	Groups  *groupservice.Service
 	Dialect *core.Rules
 	Log     *slog.Logger
-	// Refuse lets a cluster node reject a request, for example because it is not the leader. It returns the reply to
+	// Reject lets a cluster node reject a request, for example because it is not the leader. It returns the reply to
 	// send, or nil to serve the request. Leave it nil without a cluster.
-	Refuse func(f *messages.Frame) *pb.NotHandled
+	Reject func(f *messages.Frame) *pb.NotHandled
 }
 
 // New returns a server that does not accept connections yet.
@@ -53,7 +53,7 @@ func New(cfg *Config) *Server {
 		groups:   cfg.Groups,
 		dialect:  cfg.Dialect,
 		log:      cfg.Log,
-		reject:   cfg.Refuse,
+		reject:   cfg.Reject,
 		sessions: make(map[*session]struct{}),
 	}
 }

@@ -75,7 +75,7 @@ func (c *session) transactionStart(f *messages.Frame, u *access.User) error {
 			c.denyWrite(r)
 			return nil
 		}
-		r.Answer = core.RefusedWrite(messages.AccessDenied, -1)
+		r.Answer = core.RejectedWrite(messages.AccessDenied, -1)
 	}
 	return c.submitTransaction(r, f, u)
 }

@@ -265,7 +265,8 @@ func TestASecondLinkToAnEventIsNotLost(t *testing.T) {
 	})
 }
 
-// $all shows the events of a-X as the rest of an interrupted append to a-1. The checkpoint is between it and the events that a-1 has.
+// $all shows the events of a-X as the rest of an interrupted append to a-1. The checkpoint is between it and the events
+// that a-1 has.
 func TestTheRestOfAnInterruptedAppendIsNotHandled(t *testing.T) {
 	eachWay(t, func(t *testing.T, move mover) {
 		to, from := plainSide(t, "23.10").overGRPC(), plainSide(t, "23.10")

@@ -19,8 +19,9 @@ import (
 	"github.com/goeventstore/eventstore/messages/pb"
 )
 
-// fakeInterruptedAppends makes $all show the events of a-X as events of a-1. So they look like the rest of an interrupted append. If
-// during is not nil, it is called once, when a run knows the end of $all and begins to read up to there.
+// fakeInterruptedAppends makes $all show the events of a-X as events of a-1. So they look like the rest of an
+// interrupted append. If during is not nil, it is called once, when a run knows the end of $all and begins to read up
+// to there.
 func (s side) fakeInterruptedAppends(during func()) {
 	var once sync.Once
 	s.Server.Intercept(func(f *eventstoretest.Frame) eventstoretest.Fault {
