@@ -1,12 +1,15 @@
 package server
 
 import (
+	"os"
+	"os/exec"
 	"testing"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/goeventstore/eventstore/internal/protocol/access"
 	"github.com/goeventstore/eventstore/messages"
+	"github.com/goeventstore/eventstore/server/internal/core"
 	"github.com/goeventstore/eventstore/server/internal/users"
 )
 
@@ -46,4 +49,40 @@ func TestUsersThatChange(t *testing.T) {
 	require.Equal(t, missing, string(p.call(system).body))
 	require.Equal(t, messages.NotAuthenticated, p.call(messages.Raw(messages.Authenticate, nil), "u", "2").command)
 	is(messages.NotAuthenticated)
+}
+
+// TestNoPasswordMatchesInFIPSMode checks a server that may not use SHA-1, and so cannot hash passwords.
+func TestNoPasswordMatchesInFIPSMode(t *testing.T) {
+	const mode = "fips140=only"
+	if os.Getenv("GODEBUG") != mode {
+		again := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^TestNoPasswordMatchesInFIPSMode$")
+		again.Env = append(os.Environ(), "GODEBUG="+mode)
+		out, err := again.CombinedOutput()
+		require.NoError(t, err, "%s", out)
+		return
+	}
+
+	n := run(t)
+	p := n.peer(t)
+	ping := messages.Raw(messages.Ping, nil)
+	require.Equal(t, messages.Pong, p.call(ping).command, "anonymous clients need no hash")
+
+	// Earlier releases stored this hash in FIPS mode.
+	old := core.JSONEvent("$UserCreated", []byte(`{"loginName":"old","salt":"AAAAAAAAAAAAAAAAAAAAAA==","hash":"-"}`))
+	result, err := n.core.WriteEvent("$user-old", core.ExpectAny, old)
+	require.NoError(t, err)
+	require.Equal(t, messages.Success, result)
+
+	for _, login := range []string{"admin", "ops", "old"} {
+		for _, password := range []string{"wrong", "-", users.FirstPassword} {
+			require.Equal(t, messages.NotAuthenticated, p.call(ping, login, password).command, "%s:%s", login, password)
+			require.Equal(t, users.Unauthorized, n.users.ChangePassword(login, password, "new"))
+		}
+	}
+
+	admin := &access.User{Login: "admin", Roles: []string{access.RoleAdmins}}
+	before := n.core.Store.Tip()
+	require.Equal(t, users.Failed, n.users.Create(admin, "u", "U", "new", nil))
+	require.Equal(t, users.Failed, n.users.ResetPassword(admin, "ops", "new"))
+	require.Equal(t, before, n.core.Store.Tip(), "nothing is written")
 }

@@ -17,7 +17,9 @@ func TestHashOfARealServer(t *testing.T) {
 	require.True(t, d.verify("changeit"))
 	require.False(t, d.verify("changeIt"))
 	require.False(t, d.verify(""))
-	for _, broken := range []storedUser{{}, {Salt: "?"}, {Salt: "YWJj", Hash: hashOf("changeit", []byte("abc"))}} {
+	ofShortSalt, err := hashOf("changeit", []byte("abc"))
+	require.NoError(t, err)
+	for _, broken := range []storedUser{{}, {Salt: "?"}, {Salt: "YWJj", Hash: ofShortSalt}, {Salt: d.Salt, Hash: "-"}} {
 		require.False(t, broken.verify("changeit"), broken)
 	}
 }
@@ -31,7 +33,8 @@ func TestPasswordsAreHashedOnce(t *testing.T) {
 	require.False(t, u.checkPassword(a, "wrong"))
 	require.NotNil(t, a.wrong.Load())
 	require.Nil(t, a.right.Load())
-	a.data.Hash = hashOf("wrong", make([]byte, saltSize)) // hashing it again would give another result
+	a.data.Hash, err = hashOf("wrong", make([]byte, saltSize)) // hashing it again would give another result
+	require.NoError(t, err)
 	a.data.Salt = "AAAAAAAAAAAAAAAAAAAAAA=="
 	require.False(t, u.checkPassword(a, "wrong"), "remembered")
 

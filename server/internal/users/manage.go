@@ -65,7 +65,9 @@ var builtInUsers = sync.OnceValue(func() []storedUser {
 		{LoginName: "ops", FullName: "Event Store Operations", Groups: []string{access.RoleOps}},
 	}
 	for i := range builtIn {
-		builtIn[i].setPassword(FirstPassword)
+		// If hashing fails, the user has no hash and cannot sign in. The server must still start, because it can serve
+		// anonymous clients, and all clients if authorization is disabled.
+		_ = builtIn[i].setPassword(FirstPassword)
 	}
 	return builtIn
 })
@@ -112,6 +114,11 @@ func (u *Service) Create(by *access.User, login, fullName, password string, grou
 		return Conflict
 	}
 
+	data := storedUser{LoginName: login, FullName: fullName, Groups: groups}
+	if err := data.setPassword(password); err != nil {
+		return Failed
+	}
+
 	// Write the metadata first. If a user with this login was deleted earlier, this makes the stream readable again,
 	// without its old events.
 	metadata := core.JSONEvent(core.TypeMetadata, []byte(userMetadata))
@@ -123,8 +130,6 @@ func (u *Service) Create(by *access.User, login, fullName, password string, grou
 		return Failed
 	}
 
-	data := storedUser{LoginName: login, FullName: fullName, Groups: groups}
-	data.setPassword(password)
 	if written := u.write(&data, typeUserCreated, info.Last); written != Success {
 		return written
 	}
@@ -138,10 +143,10 @@ func (u *Service) Update(by *access.User, login, fullName string, groups []strin
 	if !by.IsAdmin() {
 		return Unauthorized
 	}
-	return u.change(login, true, func(d *storedUser) bool {
+	return u.change(login, true, func(d *storedUser) Result {
 		d.FullName = fullName
 		d.Groups = groups
-		return true
+		return Success
 	})
 }
 
@@ -150,9 +155,9 @@ func (u *Service) Enable(by *access.User, login string) Result {
 	if !by.IsAdmin() {
 		return Unauthorized
 	}
-	return u.change(login, false, func(d *storedUser) bool {
+	return u.change(login, false, func(d *storedUser) Result {
 		d.Disabled = false
-		return true
+		return Success
 	})
 }
 
@@ -161,9 +166,9 @@ func (u *Service) Disable(by *access.User, login string) Result {
 	if !by.IsAdmin() {
 		return Unauthorized
 	}
-	return u.change(login, true, func(d *storedUser) bool {
+	return u.change(login, true, func(d *storedUser) Result {
 		d.Disabled = true
-		return true
+		return Success
 	})
 }
 
@@ -172,20 +177,24 @@ func (u *Service) ResetPassword(by *access.User, login, password string) Result 
 	if !by.IsAdmin() {
 		return Unauthorized
 	}
-	return u.change(login, true, func(d *storedUser) bool {
-		d.setPassword(password)
-		return true
+	return u.change(login, true, func(d *storedUser) Result {
+		if err := d.setPassword(password); err != nil {
+			return Failed
+		}
+		return Success
 	})
 }
 
 // ChangePassword replaces the password of a user. Anyone who knows the current password may do this.
 func (u *Service) ChangePassword(login, current, password string) Result {
-	return u.change(login, true, func(d *storedUser) bool {
+	return u.change(login, true, func(d *storedUser) Result {
 		if !u.verify(d, current) {
-			return false
+			return Unauthorized
 		}
-		d.setPassword(password)
-		return true
+		if err := d.setPassword(password); err != nil {
+			return Failed
+		}
+		return Success
 	})
 }
 
@@ -279,16 +288,16 @@ func (u *Service) userData(login string) (storedUser, *store.Record, Result) {
 	return data, event, Success
 }
 
-// change reads a user's data, lets the callback modify it, and writes it back. The callback returns false to deny the
-// request. If notify is set, change first writes a password change notification.
-func (u *Service) change(login string, notify bool, modify func(*storedUser) bool) Result {
+// change reads a user's data, lets the callback modify it, and writes it back. If the callback does not return Success,
+// nothing is written. If notify is set, change first writes a password change notification.
+func (u *Service) change(login string, notify bool, modify func(*storedUser) Result) Result {
 	data, event, result := u.userData(login)
 	if result != Success {
 		return result
 	}
 
-	if !modify(&data) {
-		return Unauthorized
+	if modified := modify(&data); modified != Success {
+		return modified
 	}
 
 	if notify {

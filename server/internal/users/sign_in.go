@@ -44,12 +44,19 @@ const (
 	minSaltSize    = 8
 )
 
-// setPassword generates a new salt and stores it together with the password's hash.
-func (d *storedUser) setPassword(password string) {
+// setPassword generates a new salt and stores it together with the password's hash. It changes nothing if the
+// password cannot be hashed.
+func (d *storedUser) setPassword(password string) error {
 	salt := make([]byte, saltSize)
 	_, _ = rand.Read(salt) // rand.Read never fails
+	hash, err := hashOf(password, salt)
+	if err != nil {
+		return err
+	}
+
 	d.Salt = base64.StdEncoding.EncodeToString(salt)
-	d.Hash = hashOf(password, salt)
+	d.Hash = hash
+	return nil
 }
 
 // verify reports whether password matches the stored hash. Hashing is deliberately slow.
@@ -58,15 +65,18 @@ func (d *storedUser) verify(password string) bool {
 	if err != nil || len(salt) < minSaltSize {
 		return false
 	}
-	return subtle.ConstantTimeCompare([]byte(hashOf(password, salt)), []byte(d.Hash)) == 1
+
+	hash, err := hashOf(password, salt)
+	return err == nil && subtle.ConstantTimeCompare([]byte(hash), []byte(d.Hash)) == 1
 }
 
-func hashOf(password string, salt []byte) string {
+// hashOf returns the hash of a password in Base64. It fails if SHA-1 is forbidden, as with GODEBUG=fips140=only.
+func hashOf(password string, salt []byte) (string, error) {
 	key, err := pbkdf2.Key(sha1.New, password, salt, hashIterations, hashSize)
 	if err != nil {
-		return "-" // SHA-1 is forbidden on this system, so return a value that matches no real hash
+		return "", err
 	}
-	return base64.StdEncoding.EncodeToString(key)
+	return base64.StdEncoding.EncodeToString(key), nil
 }
 
 // account is a cache entry for one version of a user. It also remembers the results of password checks.
