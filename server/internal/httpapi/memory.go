@@ -51,17 +51,20 @@ func (c *call) readBody(limit int64) ([]byte, *response) {
 func (c *call) readBlocks(b []byte, limit int64) ([]byte, error) {
 	b = slices.Grow(b, int(max(c.ContentLength-int64(len(b)), 0))+held.Block)
 	for int64(len(b)) <= limit {
-		b = slices.Grow(b, held.Block)
-		n, err := io.ReadFull(c.Body, b[len(b):len(b)+held.Block])
+		// io.ReadFull does not work here. It reports a short last block as io.ErrUnexpectedEOF, which is also the error
+		// of a truncated body.
+		restOfBlock := held.Block - len(b)%held.Block
+		b = slices.Grow(b, restOfBlock)
+		n, err := c.Body.Read(b[len(b) : len(b)+restOfBlock])
 		b = b[:len(b)+n]
-		switch err {
-		case nil:
-			c.received.Advance()
-		case io.EOF, io.ErrUnexpectedEOF:
+		switch {
+		case err == io.EOF: //nolint:errorlint // a reader returns it as it is
 			c.received.Received()
 			return b, nil
-		default:
+		case err != nil:
 			return nil, err
+		case n == restOfBlock:
+			c.received.Advance()
 		}
 	}
 	return b, nil

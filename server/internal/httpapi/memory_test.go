@@ -1,6 +1,7 @@
 package httpapi
 
 import (
+	"bufio"
 	"bytes"
 	"fmt"
 	"io"
@@ -82,6 +83,32 @@ func TestIdleClientsLoseTheirMemory(t *testing.T) {
 				require.False(t, isTimeout(err), "the server has closed the connection")
 			})
 		})
+	}
+}
+
+func TestATruncatedBodyIsRejected(t *testing.T) {
+	for name, head := range map[string]string{
+		"length":  "Content-Length: 1048576\r\n\r\n",
+		"chunked": "Transfer-Encoding: chunked\r\n\r\n100000\r\n",
+	} {
+		for _, size := range []int{1000, held.Block, held.Block + 1000, 2 * held.Block} {
+			t.Run(fmt.Sprint(name, " ", size), func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) {
+					network := memnet.New()
+					nc, err := network.Dial(t.Context(), "tcp", memoryServer(t, network))
+					require.NoError(t, err)
+					defer nc.Close() //nolint:errcheck // the test is over
+					_, err = io.WriteString(nc, "POST / HTTP/1.1\r\nHost: s\r\n"+head+string(make([]byte, size)))
+					require.NoError(t, err)
+					require.NoError(t, nc.(*memnet.Conn).CloseWrite())
+
+					reply, err := http.ReadResponse(bufio.NewReader(nc), nil)
+					require.NoError(t, err)
+					require.NoError(t, reply.Body.Close())
+					require.Equal(t, http.StatusBadRequest, reply.StatusCode)
+				})
+			})
+		}
 	}
 }
 
