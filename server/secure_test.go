@@ -3,6 +3,7 @@ package server
 import (
 	"crypto/tls"
 	"crypto/x509"
+	"encoding/json"
 	"net"
 	"net/http"
 	"net/http/httptest"
@@ -63,6 +64,49 @@ func TestBothPortsServeTheSame(t *testing.T) {
 		require.EqualValues(t, tls.VersionTLS13, nc.ConnectionState().Version)
 		_ = plain.conn.Close()
 	})
+}
+
+func TestStatsSayWhichConnectionsUseTLS(t *testing.T) {
+	keys, trust := certificate(t)
+	for name, cfg := range map[string]Config{
+		"second port":    {Secure: "127.0.0.1:0"},
+		"all interfaces": {Secure: "0.0.0.0:0"},
+		"only TLS":       {Dialect: Dialect{TLS: true}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				network := memnet.New()
+				cfg.Listen = network.Listen
+				cfg.TLS = keys
+				s, err := Start(cfg)
+				require.NoError(t, err)
+				defer func() { require.NoError(t, s.Close()) }()
+
+				want := make(map[string]bool)
+				for url := range strings.FieldsSeq(s.URL() + " " + s.SecureURL()) {
+					scheme, address, _ := strings.Cut(url, "://")
+					nc, err := network.Dial(t.Context(), "tcp", address)
+					require.NoError(t, err)
+					if scheme == "tls" {
+						require.NoError(t, tls.Client(nc, trust).HandshakeContext(t.Context()))
+					}
+					want[nc.LocalAddr().String()] = scheme == "tls"
+				}
+				synctest.Wait()
+
+				var stats []struct {
+					Remote string `json:"remoteEndPoint"`
+					Secure bool   `json:"isSslConnection"`
+				}
+				require.NoError(t, json.Unmarshal(ask(t, s.http, http.MethodGet, "/stats/tcp", "", "admin").body, &stats))
+				got := make(map[string]bool)
+				for _, c := range stats {
+					got[c.Remote] = c.Secure
+				}
+				require.Equal(t, want, got)
+			})
+		})
+	}
 }
 
 // A client that does not complete the TLS handshake is disconnected like a silent one. It does not delay others

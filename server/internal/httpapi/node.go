@@ -372,7 +372,7 @@ func (c *call) tcpStats() response {
 
 	all := []connection{}
 	for _, conn := range c.host.Connections() {
-		all = append(all, connection{conn.Remote, conn.Local, conn.Received, true, false})
+		all = append(all, connection{conn.Remote, conn.Local, conn.Received, true, conn.Secure})
 	}
 	return c.json(http.StatusOK, all, cacheForASecond...)
 }

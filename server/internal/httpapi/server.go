@@ -84,6 +84,7 @@ type Host interface {
 type Connection struct {
 	Remote, Local string
 	Received      int64 // bytes
+	Secure        bool  // the connection uses TLS
 }
 
 // These limits keep a slow or misbehaving client from tying up the server.

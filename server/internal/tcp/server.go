@@ -5,6 +5,7 @@ import (
 	"net"
 	"sync"
 
+	"github.com/goeventstore/eventstore/internal/base/secure"
 	"github.com/goeventstore/eventstore/internal/base/throttle"
 	"github.com/goeventstore/eventstore/messages"
 	"github.com/goeventstore/eventstore/messages/pb"
@@ -101,6 +102,7 @@ func (s *Server) removeSession(c *session) {
 type Connection struct {
 	Remote, Local string
 	Received      int64 // bytes
+	Secure        bool  // the connection uses TLS
 }
 
 // Connections returns the open connections.
@@ -109,7 +111,8 @@ func (s *Server) Connections() []Connection {
 	defer s.mu.Unlock()
 	all := make([]Connection, 0, len(s.sessions))
 	for c := range s.sessions {
-		all = append(all, Connection{c.addr, c.conn.LocalAddr().String(), c.received.Load()})
+		_, isSecure := c.conn.(*secure.Conn)
+		all = append(all, Connection{c.addr, c.conn.LocalAddr().String(), c.received.Load(), isSecure})
 	}
 	return all
 }
