@@ -114,7 +114,10 @@ func Start(ctx context.Context, cfg Config) (_ *Server, err error) {
 	if !cfg.Faults {
 		s.done = s.nodes.Done()
 	}
-	return s, s.nodes.WaitReady(ctx)
+	if err := s.nodes.WaitReady(ctx); err != nil {
+		return nil, err
+	}
+	return s, nil
 }
 
 // startNodes starts a fresh server or cluster and stores it in s.nodes. On failure, s.nodes is unchanged.

@@ -180,3 +180,13 @@ func TestPorts(t *testing.T) {
 		require.Equal(t, "kurrentdb://127.0.0.1:3000,127.0.0.1:3010,127.0.0.1:3020?tls=false", f.ConnectionString())
 	})
 }
+
+func TestACanceledStartReturnsNoServer(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		ctx, cancel := context.WithCancel(t.Context())
+		cancel()
+		s, err := Start(ctx, Config{Cluster: 3, Listen: memnet.New().Listen})
+		require.ErrorIs(t, err, context.Canceled)
+		require.True(t, s == nil, "the server is closed, so Start must not return it")
+	})
+}
