@@ -22,8 +22,9 @@ const (
 	appendTimeout = 30 * time.Second
 )
 
-// appends tracks one client's pending appends, from their first byte until their reply is sent. It gives each append a
-// new correlation ID, because a client may use the same ID for several requests. Deletes are tracked like appends.
+// appends tracks one client's pending appends, from when there is capacity for them until their reply is sent. It gives
+// each append a new correlation ID, because a client may use the same ID for several requests. Deletes are tracked like
+// appends.
 type appends struct {
 	large    chan struct{} // the semaphore for large appends, shared by all connections
 	lastID   messages.ID   // the last ID that add generated: 8 random bytes and a counter

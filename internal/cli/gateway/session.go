@@ -161,7 +161,7 @@ func (s *session) sendHeartbeats() {
 
 		// Disconnect a client whose append is stuck. Otherwise, the append would hold its memory forever.
 		if s.appends.hasOlderThan(limit) {
-			s.cancel(fmt.Errorf("no reply to an append within %s of its first byte", limit))
+			s.cancel(fmt.Errorf("no reply to an append within %s of accepting it", limit))
 		}
 		if err := s.send(messages.ID(uuid.New()), messages.HeartbeatRequest, ""); err != nil {
 			s.cancel(err)
