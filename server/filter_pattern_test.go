@@ -153,3 +153,23 @@ func BenchmarkFilteredPage(b *testing.B) {
 		})
 	}
 }
+
+func TestAGroupThatItsFilterStoppedKeepsItsParkedMessages(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := speaking(t, Dialect41())
+		n.groupWhere(t, &groups.Filter{ByType: true, Regexp: `^(?=(?:ab|t)*$)`, DotNet: true})
+		c, p := n.consumeLog(t), n.peer(t)
+		p.appended("s", core.ExpectAny, "a")
+		require.Equal(t, []int64{0}, c.received())
+		n.groups.Nak([]byte("$all::g"), messages.ID(c.ID), []uuid.UUID{eventID("a")}, groups.Park, "")
+		p.ofTypes(strings.Repeat("ab", 100_000)) // the match exceeds its memory limit
+		synctest.Wait()
+		require.Error(t, c.FilterError())
+
+		result, reason := n.groups.Replay(adminUser, "$all", "g", -1)
+		synctest.Wait()
+		require.EqualValues(t, 1, n.groups.ParkedCount("$all", "g"))
+		require.Equal(t, groupservice.Failed, result)
+		require.Contains(t, reason, "takes too long")
+	})
+}

@@ -51,7 +51,7 @@ func (g *group) Replayed(before int64) {
 }
 
 // Replay redelivers a group's parked messages, up to but excluding the number stopAt in the parked stream. If stopAt is
-// negative, it redelivers all of them.
+// negative, it redelivers all of them. It fails if the group's filter has stopped the group.
 func (s *Service) Replay(u *access.User, stream, name string, stopAt int64) (Result, string) {
 	if !s.MayManage(u) {
 		return AccessDenied, textReplayDenied
@@ -63,6 +63,9 @@ func (s *Service) Replay(u *access.User, stream, name string, stopAt int64) (Res
 	g := s.find(stream, name)
 	if g == nil {
 		return DoesNotExist, "Unable to locate '" + Key(stream, name) + "'"
+	}
+	if g.filterErr != nil { // a replay would truncate the parked stream, although a stopped group delivers nothing
+		return Failed, g.filterErr.Error()
 	}
 
 	v := s.node.View()
