@@ -166,8 +166,8 @@ func (s *Service) Update(u *access.User, settings *groups.Settings, done Done) {
 	}
 }
 
-// replace starts a group with the given settings and saves the configuration. For an update, old is the group to stop
-// first. For a create, old is nil.
+// replace starts a group with the given settings and saves the configuration. For an update, old is the group to
+// stop, which keeps running if the new group cannot start. For a create, old is nil.
 func (s *Service) replace(u *access.User, old *group, settings *groups.Settings, done Done) {
 	if l := settings.Log; l != nil {
 		if l.FromEnd {
@@ -182,13 +182,13 @@ func (s *Service) replace(u *access.User, old *group, settings *groups.Settings,
 		}
 	}
 
-	if old != nil {
-		s.remove(old)
-	}
 	g, err := s.add(settings)
 	if !s.succeeded(err) {
 		done(Failed, core.TextReadFailed)
 		return
+	}
+	if old != nil {
+		s.remove(old)
 	}
 
 	// Save the configuration first. Reading may write a checkpoint, which must not be stored without its group.

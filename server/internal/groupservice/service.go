@@ -176,7 +176,9 @@ func (s *Service) remove(g *group) {
 	g.Close()
 
 	is := func(other *group) bool { return other == g }
-	delete(s.byKey, g.key)
+	if s.byKey[g.key] == g { // after an update or a restart, the key already belongs to the new group
+		delete(s.byKey, g.key)
+	}
 	s.entries = slices.DeleteFunc(s.entries, is)
 	s.readQueue = slices.DeleteFunc(s.readQueue, is)
 	s.count.Store(int64(len(s.entries)))

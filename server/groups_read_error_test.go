@@ -1,0 +1,64 @@
+package server
+
+import (
+	"errors"
+	"sync/atomic"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/goeventstore/eventstore/internal/testkit/memnet"
+	"github.com/goeventstore/eventstore/server/internal/core"
+	"github.com/goeventstore/eventstore/server/internal/groupservice"
+	"github.com/goeventstore/eventstore/server/internal/store"
+)
+
+// unreadable is a store that cannot look up one stream while failing is set.
+type unreadable struct {
+	store.Store
+	stream  string
+	failing atomic.Bool
+}
+
+func (u *unreadable) Head(stream string, at int64) (store.Head, error) {
+	if stream == u.stream && u.failing.Load() {
+		return store.Head{}, errors.New("input/output error")
+	}
+	return u.Store.Head(stream, at)
+}
+
+func TestAGroupKeepsRunningIfItsReplacementCannotStart(t *testing.T) {
+	for name, replace := range map[string]func(*testing.T, *node){
+		"update": func(t *testing.T, n *node) {
+			t.Helper()
+			answer := managed(func(done groupservice.Done) { n.groups.Update(adminUser, usualGroup("s"), done) })
+			require.Equal(t, groupservice.Failed, answer.result)
+		},
+		"restart": func(t *testing.T, n *node) {
+			t.Helper()
+			require.Error(t, n.groups.Restart())
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			network := memnet.New()
+			cfg, now := Config{Listen: network.Listen}.withDefaults()
+			memory, err := core.OpenStore("")
+			require.NoError(t, err)
+			log := &unreadable{Store: memory, stream: "$persistentsubscription-s::g-checkpoint"}
+			s, err := start(&cfg, log, now)
+			require.NoError(t, err)
+			t.Cleanup(func() { require.NoError(t, s.Close()) })
+			n := &node{Server: s, network: network}
+			n.group(t, usualGroup("s"))
+			m := n.peer(t).connect("s", 1)
+
+			log.failing.Store(true)
+			replace(t, n)
+			log.failing.Store(false)
+
+			require.Equal(t, 1, n.groups.Count())
+			n.peer(t).appended("s", core.ExpectAny, "a")
+			m.gets(got{subject: "0@s"})
+		})
+	}
+}
