@@ -495,6 +495,9 @@ func (g *Group) Tick() {
 
 // push delivers queued messages to the consumers that have free slots. Retries go first.
 func (g *Group) push() {
+	if g.closed { // a message that was being parked can free a slot of a consumer that Close has dropped
+		return
+	}
 	if g.retrying.offer(g.send) {
 		g.buffer.offer(g.send)
 	}

@@ -672,3 +672,14 @@ func (m *model) drain() {
 		}
 	}
 }
+
+func TestAClosedGroupDeliversNothingWhenAMessageIsParked(t *testing.T) {
+	w := newWorld(2, func(s *Settings) { s.MaxRetries = 0 })
+	c := w.connect(1, 1)
+	w.tick(time.Minute)
+	require.Len(t, w.parking, 1)
+
+	w.Close()
+	w.written()
+	require.Equal(t, []int64{0}, c.numbers)
+}
