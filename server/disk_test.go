@@ -383,3 +383,11 @@ func TestLinksComeWhenThereIsDiskSpace(t *testing.T) {
 		require.True(t, strings.HasPrefix(fmt.Sprint(n.projections.States()[0].Progress), "100"))
 	})
 }
+
+func TestAScavengeThatCannotStartIsNotRunning(t *testing.T) {
+	n, c := runCommitting(t, dbDir(t))
+	full := func(func() error) error { return errors.New("no space left on device") }
+	c.commit.Store(&full)
+	require.Equal(t, pb.ScavengeDatabaseCompleted_Failed, n.peer(t).scavenge("admin", "changeit").GetResult())
+	require.Empty(t, n.core.Scavenging())
+}

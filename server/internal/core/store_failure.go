@@ -24,6 +24,7 @@ func (w *writer) failBatch(batch []*Request, cause error) {
 	for _, r := range batch {
 		if s := w.scavenge; s != nil && s.request == r {
 			w.scavenge = nil
+			w.node.scavenging.Store(nil)
 		}
 
 		// If the rollback failed too, the batch may or may not be stored. A timeout tells the client exactly that.
