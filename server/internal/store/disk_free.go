@@ -85,6 +85,10 @@ func (d *Disk) writeFreeList() {
 		return
 	}
 
+	if err := d.file.syncMeta(d.db); err != nil { // this may be the first commit of the process
+		return
+	}
+
 	d.db.NoFreelistSync = false
 	if tx, err := d.db.begin(true); err == nil {
 		_ = d.db.commit(tx, (*bbolt.Tx).Commit)

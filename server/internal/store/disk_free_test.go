@@ -63,3 +63,21 @@ func TestCommitsStaySmallAfterALargeScavenge(t *testing.T) {
 		require.Less(t, info.Size(), int64(len(file))*5/4, "the free pages are used")
 	}
 }
+
+// TestCloseSyncsTheLastCommitBeforeItWritesTheFreeList closes a store whose only commit is the list of free pages.
+func TestCloseSyncsTheLastCommitBeforeItWritesTheFreeList(t *testing.T) {
+	dir, killed := t.TempDir(), t.TempDir()
+	d := openDisk(t, dir)
+	d.LeaveOutFreeList()
+	require.NoError(t, write(d, "s"))
+	file, err := os.ReadFile(filepath.Join(dir, store.DiskFile))
+	require.NoError(t, err)
+	require.NoError(t, d.Close())
+	require.NoError(t, os.WriteFile(filepath.Join(killed, store.DiskFile), file, 0o600))
+	require.False(t, store.HasFreeList(t, killed))
+
+	d = openDisk(t, killed)
+	require.NoError(t, d.Close())
+	require.True(t, store.HasFreeList(t, killed))
+	require.True(t, d.SyncedMeta())
+}

@@ -48,3 +48,6 @@ func (d *Disk) Measure() (last func() int64) {
 func (d *Disk) Renaming(open bool, do func(from, to string) error) {
 	d.renamesOpen, d.rename = d.renamesOpen && open, do
 }
+
+// SyncedMeta reports whether the store has synced the last commit of the previous process.
+func (d *Disk) SyncedMeta() bool { return d.file.metaSynced }
