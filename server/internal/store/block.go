@@ -177,6 +177,18 @@ func nameKey(name string) []byte {
 	return append(append([]byte{1}, name[:kept]...), hash[:]...)
 }
 
+// nameOfKey returns the stream name in a key that nameKey made. The key of a long name contains only a prefix, which is
+// returned with "..." appended.
+func nameOfKey(key []byte) string {
+	name := key[1:]
+	if key[0] == 0 || len(name) < sha256.Size { // a damaged key may be too short for a hash
+		return string(name)
+	}
+
+	prefix := string(name[:len(name)-sha256.Size])
+	return strings.ToValidUTF8(prefix, "") + "..." // the prefix may end inside a character
+}
+
 // blockWriter groups records into blocks and writes them.
 type blockWriter struct {
 	log, streams, names *bbolt.Bucket

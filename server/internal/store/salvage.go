@@ -27,7 +27,7 @@ type Salvaged struct {
 
 // Gap is a range of consecutive events that are missing from a stream.
 type Gap struct {
-	Stream      string
+	Stream      string // a name of over 255 bytes is shortened, and ends in "..."
 	First, Last int64
 }
 
@@ -379,7 +379,7 @@ func (s *salvage) findLost() error {
 			return nil
 		}
 		for _, gap := range gaps[binary.BigEndian.Uint64(e.value)] {
-			gap.Stream = string(e.key[1:])
+			gap.Stream = nameOfKey(e.key)
 			s.Lost = append(s.Lost, gap)
 		}
 		return s.ctx.Err()

@@ -1,11 +1,13 @@
 package store_test
 
 import (
+	"bytes"
 	"fmt"
 	"math/rand/v2"
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -114,4 +116,26 @@ func TestSalvageSavesWhatCanBeRead(t *testing.T) {
 		}
 	}
 	t.Logf("%d events are saved; %d files have no events", saved, rejected)
+}
+
+func TestSalvageShortensALongNameInItsReport(t *testing.T) {
+	for name, want := range map[string]string{
+		strings.Repeat("a", 255): strings.Repeat("a", 255),
+		strings.Repeat("a", 256): strings.Repeat("a", 224) + "...",
+		strings.Repeat("€", 100): strings.Repeat("€", 74) + "...",
+	} {
+		dir := t.TempDir()
+		l := &log{t: t, Store: openDisk(t, dir), end: 100}
+		for _, stream := range []string{name, "other"} {
+			l.stage(stream, 0)
+			l.commit()
+		}
+		require.NoError(t, l.Close())
+		file, err := os.ReadFile(filepath.Join(dir, store.DiskFile))
+		require.NoError(t, err)
+
+		result, _, err := salvaged(t, bytes.ReplaceAll(file, []byte("0@"+name), []byte("1@"+name)))
+		require.NoError(t, err)
+		require.Equal(t, []store.Gap{{Stream: want}}, result.Lost)
+	}
 }
