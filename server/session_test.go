@@ -240,3 +240,20 @@ func TestEveryCommandSurvivesRandomBodies(t *testing.T) {
 	}
 	n.peer(t).quiet()
 }
+
+// TestAMalformedFrameClosesAConnectionThatIsNotRead sends the frame while the server is blocked in writing a reply.
+func TestAMalformedFrameClosesAConnectionThatIsNotRead(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := run(t, memnet.WithBuffer(1024)).peer(t)
+		p.call(&messages.Append{Stream: "s", Expected: core.ExpectAny, Events: []messages.NewEvent{
+			{ID: uuid.New(), Type: "t", Data: make([]byte, 4096)},
+		}})
+		p.send(&messages.StreamRead{Stream: "s", Count: 1})
+		synctest.Wait()
+
+		p.write([]byte{0, 0, 0, 0})
+		time.Sleep(2 * time.Second) // in virtual time
+		_, err := p.conn.Write([]byte{0})
+		require.Error(t, err, "the server has closed the connection")
+	})
+}

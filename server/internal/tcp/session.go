@@ -185,6 +185,10 @@ func (c *session) endWithError(err error) {
 
 	frame := messages.AppendFrameStart(nil, messages.BadRequest, fault.id, nil)
 	frame, _ = messages.EndFrame(append(frame, fault.text...), 0)
+
+	// The write goroutine may be blocked on a client that has stopped reading. Heartbeats cannot detect that client,
+	// because we no longer read from it.
+	_ = c.conn.SetWriteDeadline(time.Now().Add(finalWriteTimeout))
 	c.out.finish(frame, fault)
 }
 
