@@ -55,7 +55,7 @@ func TestOnlyWhatClientsCanReceiveIsStored(t *testing.T) {
 	n := start(t, es, chief.Config{Writer: sizes{}, Subscriptions: true, PersistedHeaders: []string{"x-long"}})
 	id, subscription := strings.Repeat("😀", 255), strings.Repeat("🙂", 255)
 	stream, err := n.Subscribe(t.Context(), &cospb.SubscribeRequest{EntityId: id, SubscriptionId: subscription}, grpc.MaxCallRecvMsgSize(4<<20))
-	begun(t, stream, err)
+	awaitSubscribed(t, stream, err)
 
 	requireStatus(t, n.resize(t.Context(), id, 3<<20+1, 0), codes.ResourceExhausted, "the new state is 3145729 bytes, which exceeds the limit of 3145728")
 	requireStatus(t, n.resize(t.Context(), id, 3<<20, 1000<<10), codes.ResourceExhausted, "an event with its state and metadata is")
@@ -221,7 +221,7 @@ func TestASubscriberThatStallsKeepsNoSubscriptionAtEventStore(t *testing.T) {
 	}
 	n := newNode(t, serve(t, func(s *grpc.Server) { service.Register(s) }, grpc.StreamInterceptor(stall)), service)
 	stream, err := n.SubscribeAll(t.Context(), new(cospb.SubscribeAllRequest))
-	begun(t, stream, err)
+	awaitSubscribed(t, stream, err)
 	n.ok("7", "1 1")
 	<-closed
 	n.ok("7", "1")

@@ -60,7 +60,7 @@ func TestDeletedEntitiesHoldUpNoQueryWhileTheLeaderAnswersNoWrites(t *testing.T)
 			}
 			return eventstoretest.Pass
 		})
-		begun := time.Now()
+		startedAt := time.Now()
 		commands, cancel := context.WithCancel(t.Context())
 		var writers, readers sync.WaitGroup
 		for i := range deleted {
@@ -83,10 +83,10 @@ func TestDeletedEntitiesHoldUpNoQueryWhileTheLeaderAnswersNoWrites(t *testing.T)
 		_, err := n.state("open")
 		require.NoError(t, err)
 		require.Len(t, n.revisions("open", 0), 1)
-		require.Zero(t, time.Since(begun), "the queries of another entity have waited")
+		require.Zero(t, time.Since(startedAt), "the queries of another entity have waited")
 
 		readers.Wait()
-		require.Equal(t, 200*time.Millisecond, time.Since(begun))
+		require.Equal(t, 200*time.Millisecond, time.Since(startedAt))
 		cancel()
 		writers.Wait()
 	})

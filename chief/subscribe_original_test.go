@@ -14,8 +14,8 @@ import (
 	"github.com/goeventstore/eventstore/chief/internal/cospb"
 )
 
-// begun waits until a subscription of Chief of State has begun.
-func begun(t *testing.T, stream grpc.ClientStream, err error) {
+// awaitSubscribed waits until a subscription of Chief of State has begun.
+func awaitSubscribed(t *testing.T, stream grpc.ClientStream, err error) {
 	t.Helper()
 	require.NoError(t, err)
 	headers, err := stream.Header()
@@ -27,9 +27,9 @@ func TestTheSubscriptionsOfChiefOfState(t *testing.T) {
 	n := start(t, run(t).Client(t), chief.Config{Subscriptions: true})
 	n.ok("7", "5")
 	single, err := n.Subscribe(t.Context(), &cospb.SubscribeRequest{EntityId: "7"})
-	begun(t, single, err)
+	awaitSubscribed(t, single, err)
 	all, err := n.SubscribeAll(t.Context(), &cospb.SubscribeAllRequest{SubscriptionId: "mine"})
-	begun(t, all, err)
+	awaitSubscribed(t, all, err)
 	n.ok("8", "1")
 	n.ok("7", "2")
 

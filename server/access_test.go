@@ -21,8 +21,8 @@ var (
 	everybody = []*access.User{anonymous, operator, somebody, administrator}
 )
 
-// rightCount is the number of permissions.
-const rightCount = access.MetaWrite + 1
+// permissionCount is the number of permissions.
+const permissionCount = access.MetaWrite + 1
 
 // who returns the logins of the users with a permission.
 func (n *node) who(stream string, r access.Right) (logins []string) {
@@ -63,9 +63,9 @@ func TestUnusualSettings(t *testing.T) {
 	require.Equal(t, public, n.who("$s", access.Write))
 	require.Equal(t, []string{"u", "admin"}, n.who("$all", access.Read))
 	require.Empty(t, n.who("$all", access.Write))
-	for _, void := range []string{"", "[]", "null", `{"$userStreamAcl":{"$r":null}}`} {
-		p.admin("$settings", event("t", void, ""))
-		require.Equal(t, public, n.who("s", access.Read), void)
+	for _, empty := range []string{"", "[]", "null", `{"$userStreamAcl":{"$r":null}}`} {
+		p.admin("$settings", event("t", empty, ""))
+		require.Equal(t, public, n.who("s", access.Read), empty)
 		p.admin("$settings", event("t", lists, ""))
 	}
 	p.delete("$settings", core.ExpectAny, true)
@@ -121,7 +121,7 @@ func TestABrokenStoreGrantsNothing(t *testing.T) {
 	n := run(t)
 	p := n.peer(t)
 	n.core.Store = broken{n.core.Store}
-	for r := range rightCount {
+	for r := range permissionCount {
 		require.Empty(t, n.who("s", r))
 	}
 	require.Equal(t, messages.NotHandled, p.call(messages.Raw(messages.Ping, nil), "admin", "changeit").command)

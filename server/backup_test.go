@@ -53,9 +53,9 @@ func TestBackupsWhileTheServerWorks(t *testing.T) {
 		} else {
 			backup = n.download(t, map[bool]string{true: "ops", false: "admin"}[i%4 == 1])
 		}
-		folder := t.TempDir()
-		require.NoError(t, os.WriteFile(filepath.Join(folder, store.DiskFile), backup, 0o600))
-		restored := runOn(t, folder)
+		dir := t.TempDir()
+		require.NoError(t, os.WriteFile(filepath.Join(dir, store.DiskFile), backup, 0o600))
+		restored := runOn(t, dir)
 		after, err := restored.core.View().Info("live")
 		require.NoError(t, err)
 		require.GreaterOrEqual(t, after.Last, before.Last)

@@ -14,7 +14,7 @@ import (
 // dialTCP connects a raw client over the loopback interface.
 func dialTCP(b *testing.B) net.Conn {
 	b.Helper()
-	_, conn := dialServer(b, Config{DB: folder(b)})
+	_, conn := dialServer(b, Config{DB: dbDir(b)})
 	return conn
 }
 

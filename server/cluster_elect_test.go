@@ -115,7 +115,7 @@ func TestElectRejectsIneligibleNodes(t *testing.T) {
 		replica, err := c.AddReadOnlyReplica()
 		require.NoError(t, err)
 		c.ready()
-		began := time.Now()
+		startedAt := time.Now()
 		require.ErrorIs(t, c.Elect(t.Context(), -1), ErrNoNode)
 		require.ErrorContains(t, c.Elect(t.Context(), 5), "elect node 5: no such node: the cluster has nodes 0 to 4")
 		require.ErrorContains(t, c.Elect(t.Context(), clone), "clone")
@@ -133,7 +133,7 @@ func TestElectRejectsIneligibleNodes(t *testing.T) {
 		require.ErrorIs(t, c.Elect(t.Context(), others[1]), ErrNoNode)
 		require.NoError(t, c.Close())
 		require.ErrorIs(t, c.Elect(t.Context(), leader), core.ErrClosed)
-		require.Zero(t, time.Since(began))
+		require.Zero(t, time.Since(startedAt))
 	})
 }
 

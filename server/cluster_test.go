@@ -168,14 +168,14 @@ func TestALeaderIsKilled(t *testing.T) {
 		require.EqualValues(t, 0, f.event(sub).Event.Number)
 		require.NoError(t, c.Kill(leader))
 		l.closed()
-		began := time.Now()
+		startedAt := time.Now()
 		id := f.writes("s", 0, "b", false)
 		reason, port := f.notHandled(f.reply(f.writes("s", 0, "c", true)))
 		require.Equal(t, pb.NotHandled_NotLeader, reason)
 		require.EqualValues(t, c.slots[leader].identity.TCP.Port, port, "the dead one is still named")
 		require.Equal(t, messages.ForwardTimeout, f.result(id))
-		require.GreaterOrEqual(t, time.Since(began), forwardTimeout)
-		require.Less(t, time.Since(began), forwardTimeout+timeoutGrid+time.Millisecond)
+		require.GreaterOrEqual(t, time.Since(startedAt), forwardTimeout)
+		require.Less(t, time.Since(startedAt), forwardTimeout+timeoutCheckInterval+time.Millisecond)
 
 		c.ready()
 		next := c.leader()
@@ -196,12 +196,12 @@ func TestAFailoverTakesAsLongAsInARealCluster(t *testing.T) {
 	runCluster(t, 3, func(t *testing.T, c *testCluster) {
 		var times []time.Duration
 		for range 11 {
-			killed, began := c.leader(), time.Now()
+			killed, startedAt := c.leader(), time.Now()
 			require.NoError(t, c.Kill(killed))
 			c.ready()
 			next := c.leader()
 			c.to(next).appended("s", -2, "")
-			times = append(times, time.Since(began))
+			times = append(times, time.Since(startedAt))
 			require.NoError(t, c.Start(killed))
 			c.ready()
 			require.Equal(t, next, c.leader(), "the old leader must come back as a follower")
@@ -219,7 +219,7 @@ func TestAMajorityIsLost(t *testing.T) {
 		leader, others := c.roles()
 		l := c.to(leader)
 		sub, _ := l.subscribe("s")
-		began := time.Now()
+		startedAt := time.Now()
 		for _, id := range others {
 			require.NoError(t, c.Kill(id))
 		}
@@ -229,13 +229,13 @@ func TestAMajorityIsLost(t *testing.T) {
 		wrong := l.writes("s", 0, "c", true)
 		require.Empty(t, l.local("s"), "nothing is shown")
 		if is := l.result(early); is == messages.CommitTimeout {
-			require.InDelta(t, 2500, time.Since(began).Milliseconds(), 510)
+			require.InDelta(t, 2500, time.Since(startedAt).Milliseconds(), 510)
 		} else { // the leader gives up before the timeout
 			require.Equal(t, messages.Success, is)
-			require.InDelta(t, 3000, time.Since(began).Milliseconds(), 210)
+			require.InDelta(t, 3000, time.Since(startedAt).Milliseconds(), 210)
 		}
 		require.Equal(t, messages.Success, l.result(late))
-		require.InDelta(t, 3000, time.Since(began).Milliseconds(), 210)
+		require.InDelta(t, 3000, time.Since(startedAt).Milliseconds(), 210)
 		reason, _ := l.notHandled(l.reply(wrong))
 		require.Equal(t, pb.NotHandled_NotReady, reason, "a refusal that may be wrong must not be sent")
 		require.EqualValues(t, 0, l.event(sub).Event.Number)

@@ -29,7 +29,7 @@ func (p *peer) pings() {
 }
 
 // TestAnUnusedConnectionIsEvicted checks that a connection without a frame ends when there are too many, and that
-// health checks have room when all connections are in use.
+// health checks have capacity when all connections are in use.
 func TestAnUnusedConnectionIsEvicted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := run(t, memnet.WithBacklog(maxConnections))

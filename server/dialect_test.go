@@ -81,8 +81,8 @@ func TestAVersionSelectsTheNearestDialect(t *testing.T) {
 	}
 }
 
-// refusal checks that a request is a BadRequest that calls the command by this name.
-func (p *peer) refusal(r messages.Request, name string, credentials ...string) {
+// requireBadRequest checks that a request is a BadRequest that calls the command by this name.
+func (p *peer) requireBadRequest(r messages.Request, name string, credentials ...string) {
 	p.t.Helper()
 	a := p.call(r, credentials...)
 	require.Equal(p.t, messages.BadRequest, a.command, "%s: %x", name, a.body)
@@ -111,7 +111,7 @@ func TestNumbersOf32Bits(t *testing.T) {
 	}
 	for _, r := range requests(large) {
 		require.NotEqual(t, messages.BadRequest, wide.call(r).command, "%s", r.Command())
-		narrow.refusal(r, r.Command().String())
+		narrow.requireBadRequest(r, r.Command().String())
 	}
 	for _, number := range []int64{large - 1, -1} { // a negative number has ten bytes
 		for _, r := range requests(number) {
@@ -143,10 +143,10 @@ func TestWithoutIdentify(t *testing.T) {
 	p := n.raw(t)
 	for _, version := range []int32{0, 1, 2} {
 		identify := messages.Of(messages.IdentifyClient, &pb.IdentifyClient{Version: &version})
-		p.refusal(identify, "245")
+		p.requireBadRequest(identify, "245")
 		require.Equal(t, messages.NotAuthenticated, p.call(identify, "admin", "wrong").command)
 	}
-	p.refusal(messages.Raw(messages.ClientIdentified, nil), "246")
+	p.requireBadRequest(messages.Raw(messages.ClientIdentified, nil), "246")
 	p.appended("s", core.ExpectNoStream, "a")
 	require.Equal(t, pb.OperationResult_Success, p.delete("s", core.ExpectAny, true).GetResult())
 	require.Equal(t, messages.DeletedNumber32, p.forward("s", 0, 1).last, "nobody has numbers of 64 bits")
@@ -294,7 +294,7 @@ func (n *node) smallPrintOfScavenges(t *testing.T, atOnce, silent bool) {
 	t.Helper()
 	p := n.peer(t)
 	var denied, done pb.ScavengeDatabaseResponse
-	if silent { // the refusal of a scavenge is not sent
+	if silent { // the rejection of a scavenge is not sent
 		p.send(scavengeRequest)
 	} else {
 		p.call(scavengeRequest).into(t, &denied)

@@ -22,14 +22,14 @@ import (
 
 // TestANewLogIsReported checks that only the server that makes a log says so.
 func TestANewLogIsReported(t *testing.T) {
-	folder := filepath.Join(t.TempDir(), "typo")
+	dir := filepath.Join(t.TempDir(), "typo")
 	for _, says := range []bool{true, false} {
 		var log bytes.Buffer
-		s, err := Start(Config{Listen: memnet.New().Listen, DB: folder, Logger: slog.New(slog.NewTextHandler(&log, nil))})
+		s, err := Start(Config{Listen: memnet.New().Listen, DB: dir, Logger: slog.New(slog.NewTextHandler(&log, nil))})
 		require.NoError(t, err)
 		require.NoError(t, s.Close())
 		require.Equal(t, says, strings.Contains(log.String(), "created a new one"), log.String())
-		require.Equal(t, says, strings.Contains(log.String(), filepath.Join(folder, store.DiskFile)), log.String())
+		require.Equal(t, says, strings.Contains(log.String(), filepath.Join(dir, store.DiskFile)), log.String())
 	}
 }
 
@@ -41,13 +41,13 @@ func TestAServerEndsWhenItsLogIsRemoved(t *testing.T) {
 	for name, writes := range map[string]bool{"idle": false, "writes": true} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				folder := t.TempDir()
+				dir := t.TempDir()
 				network := memnet.New()
-				s, err := Start(Config{Listen: network.Listen, DB: folder})
+				s, err := Start(Config{Listen: network.Listen, DB: dir})
 				require.NoError(t, err)
 				n := &node{Server: s, network: network}
 				n.peer(t).appended("s", core.ExpectNoStream, "a")
-				require.NoError(t, os.Remove(filepath.Join(folder, store.DiskFile)))
+				require.NoError(t, os.Remove(filepath.Join(dir, store.DiskFile)))
 				if writes {
 					result, err := n.core.WriteEvent("s", core.ExpectAny, core.JSONEvent("t", []byte("{}")))
 					require.NoError(t, err)
@@ -61,23 +61,23 @@ func TestAServerEndsWhenItsLogIsRemoved(t *testing.T) {
 				err = s.Close()
 				require.ErrorIs(t, err, ErrLogRemoved)
 
-				saved, globErr := filepath.Glob(filepath.Join(folder, "*"))
+				saved, globErr := filepath.Glob(filepath.Join(dir, "*"))
 				require.NoError(t, globErr)
 				require.Len(t, saved, 1)
 				require.ErrorContains(t, err, saved[0])
-				_, startErr := Start(Config{Listen: network.Listen, DB: folder})
+				_, startErr := Start(Config{Listen: network.Listen, DB: dir})
 				require.ErrorContains(t, startErr, saved[0], "a supervisor that starts the server again does not get an empty one")
-				require.NoFileExists(t, filepath.Join(folder, store.DiskFile))
-				require.NoError(t, os.Rename(saved[0], filepath.Join(folder, store.DiskFile)))
-				require.NotEmpty(t, runOn(t, folder).events(t, "s"), "all confirmed events are there")
+				require.NoFileExists(t, filepath.Join(dir, store.DiskFile))
+				require.NoError(t, os.Rename(saved[0], filepath.Join(dir, store.DiskFile)))
+				require.NotEmpty(t, runOn(t, dir).events(t, "s"), "all confirmed events are there")
 			})
 		})
 	}
 
-	folder := t.TempDir()
-	s, err := Start(Config{Listen: memnet.New().Listen, DB: folder})
+	dir := t.TempDir()
+	s, err := Start(Config{Listen: memnet.New().Listen, DB: dir})
 	require.NoError(t, err)
-	require.NoError(t, os.RemoveAll(folder))
+	require.NoError(t, os.RemoveAll(dir))
 	err = s.Close()
 	require.ErrorIs(t, err, ErrLogRemoved, "it was removed just before the end")
 	require.ErrorContains(t, err, "its events are lost unless you have a backup")
@@ -90,14 +90,14 @@ func TestAServerEndsWhenItsLogIsEmptied(t *testing.T) {
 		t.Skip("Windows does not shorten open files")
 	}
 	synctest.Test(t, func(t *testing.T) {
-		folder := t.TempDir()
+		dir := t.TempDir()
 		network := memnet.New()
-		s, err := Start(Config{Listen: network.Listen, DB: folder})
+		s, err := Start(Config{Listen: network.Listen, DB: dir})
 		require.NoError(t, err)
 		n := &node{Server: s, network: network}
 		p := n.peer(t)
 		p.appended("s", core.ExpectNoStream, "a")
-		path := filepath.Join(folder, store.DiskFile)
+		path := filepath.Join(dir, store.DiskFile)
 		require.NoError(t, os.Truncate(path, 0))
 		for range 3 {
 			p.send(&messages.StreamRead{Stream: "s", Count: 1})

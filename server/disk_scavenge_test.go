@@ -16,9 +16,9 @@ import (
 // After a scavenge, neither the file nor a new backup has the removed bytes. The first scavenge cannot write the new file and
 // says so. The second finds no more events to remove, and still removes their bytes.
 func TestAScavengeRemovesTheBytesFromTheFile(t *testing.T) {
-	folder, secret := t.TempDir(), []byte("erase me")
-	path := filepath.Join(folder, store.DiskFile)
-	n := runOn(t, folder)
+	dir, secret := t.TempDir(), []byte("erase me")
+	path := filepath.Join(dir, store.DiskFile)
+	n := runOn(t, dir)
 	p := n.peer(t)
 	_, err := n.core.WriteEvent("s", core.ExpectAny, core.JSONEvent("t", bytes.Repeat(secret, 100_000)))
 	require.NoError(t, err)
@@ -42,5 +42,5 @@ func TestAScavengeRemovesTheBytesFromTheFile(t *testing.T) {
 	require.Less(t, int64(len(file)), before.Size())
 	require.False(t, bytes.Contains(n.download(t, "admin"), secret))
 	p.appended("s", 2, "c")
-	require.EqualValues(t, 3, n.restarted(t, folder).lastOf(t, "s"))
+	require.EqualValues(t, 3, n.restarted(t, dir).lastOf(t, "s"))
 }

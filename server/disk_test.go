@@ -25,28 +25,28 @@ import (
 )
 
 // runOn starts a server with its log in a directory. It ends with the test, if it was not closed before.
-func runOn(tb testing.TB, folder string) *node {
+func runOn(tb testing.TB, dir string) *node {
 	tb.Helper()
 	network := memnet.New()
-	s, err := Start(Config{Listen: network.Listen, DB: folder, Projections: true})
+	s, err := Start(Config{Listen: network.Listen, DB: dir, Projections: true})
 	require.NoError(tb, err)
 	tb.Cleanup(func() { require.NoError(tb, s.Close()) })
 	return &node{Server: s, network: network}
 }
 
 // restarted closes the server and starts another one with the same directory.
-func (n *node) restarted(tb testing.TB, folder string) *node {
+func (n *node) restarted(tb testing.TB, dir string) *node {
 	tb.Helper()
 	require.NoError(tb, n.WaitForProjections(tb.Context()))
 	require.NoError(tb, n.Close())
-	return runOn(tb, folder)
+	return runOn(tb, dir)
 }
 
 // TestARestartKeepsTheLog compares streams, all streams with their positions, metadata, deletes, what a scavenge has
 // left, and index streams, which continue.
 func TestARestartKeepsTheLog(t *testing.T) {
-	folder := filepath.Join(t.TempDir(), "made", "by the server")
-	n := runOn(t, folder)
+	dir := filepath.Join(t.TempDir(), "made", "by the server")
+	n := runOn(t, dir)
 	p := n.peer(t)
 	p.appended("a-1", core.ExpectNoStream, "abc")
 	p.appended("a-2", core.ExpectNoStream, "d")
@@ -61,7 +61,7 @@ func TestARestartKeepsTheLog(t *testing.T) {
 	scavenged := n.core.Store.ScavengedTo()
 	require.Positive(t, scavenged)
 
-	n = n.restarted(t, folder)
+	n = n.restarted(t, dir)
 	require.NoError(t, n.WaitForProjections(t.Context()))
 	at.End += quorum.EpochSize
 	require.Equal(t, at, n.core.Store.Tip(), "the start writes only an epoch record")
@@ -84,15 +84,15 @@ func TestARestartKeepsTheLog(t *testing.T) {
 
 // TestARestartKeepsUsersAndSettings checks that they apply to the first request.
 func TestARestartKeepsUsersAndSettings(t *testing.T) {
-	folder := t.TempDir()
-	n := runOn(t, folder)
+	dir := t.TempDir()
+	n := runOn(t, dir)
 	require.Equal(t, users.Success, n.users.Create(administrator, "u", "U", "pw", []string{"g"}))
 	require.Equal(t, users.Success, n.users.ChangePassword("admin", "changeit", "changed"))
 	require.Equal(t, users.Success, n.users.Disable(administrator, "ops"))
 	_, err := n.core.WriteEvent(access.SettingsStream, core.ExpectAny, core.JSONEvent("t", []byte(`{"$userStreamAcl":{"$w":"g"}}`)))
 	require.NoError(t, err)
 
-	n = n.restarted(t, folder)
+	n = n.restarted(t, dir)
 	u, err := n.users.SignIn("u", "pw")
 	require.NoError(t, err)
 	require.Contains(t, u.Roles, "g")
@@ -112,15 +112,15 @@ func TestAGroupContinuesAtTheCheckpointOfAnotherDialect(t *testing.T) {
 	for _, typ := range []string{"SubscriptionCheckpoint", "$SubscriptionCheckpoint"} {
 		for _, g := range []core.Generation{core.Generation41, core.Generation261} {
 			synctest.Test(t, func(t *testing.T) {
-				folder := t.TempDir()
-				n := runOn(t, folder)
+				dir := t.TempDir()
+				n := runOn(t, dir)
 				n.peer(t).appended("s", core.ExpectNoStream, "abcd")
 				n.group(t, usualGroup("s"))
 				_, err := n.core.WriteEvent("$persistentsubscription-s::g-checkpoint", core.ExpectAny, core.JSONEvent(typ, []byte(`"2"`)))
 				require.NoError(t, err)
 				require.NoError(t, n.Close())
 
-				s, err := Start(Config{Listen: n.network.Listen, DB: folder, NoAuth: true, Dialect: Dialect{generation: g}})
+				s, err := Start(Config{Listen: n.network.Listen, DB: dir, NoAuth: true, Dialect: Dialect{generation: g}})
 				require.NoError(t, err)
 				t.Cleanup(func() { require.NoError(t, s.Close()) })
 				(&node{Server: s, network: n.network}).peer(t).connect("s", 10).gets(got{subject: "3@s"})
@@ -132,8 +132,8 @@ func TestAGroupContinuesAtTheCheckpointOfAnotherDialect(t *testing.T) {
 // TestARestartKeepsGroups checks their settings, checkpoints and parked messages.
 func TestARestartKeepsGroups(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		folder := t.TempDir()
-		n := runOn(t, folder)
+		dir := t.TempDir()
+		n := runOn(t, dir)
 		p := n.peer(t)
 		p.appended("s", core.ExpectNoStream, "abcdef")
 		settings := usualGroup("s")
@@ -143,13 +143,13 @@ func TestARestartKeepsGroups(t *testing.T) {
 		ids := m.gets(got{subject: "0@s"}, got{subject: "1@s"}, got{subject: "2@s"}, got{subject: "3@s"})
 		m.park("why", ids[1])
 		m.ack(ids[0], ids[2])
-		m.settle()
+		m.awaitIdle()
 		require.Eventually(t, func() bool {
 			_, event, err := n.core.View().Event("$persistentsubscription-s::g-checkpoint", -1)
 			return err == nil && event != nil && string(core.EventData(event.Encoded)) == "2"
 		}, time.Minute, time.Millisecond)
 
-		n = n.restarted(t, folder)
+		n = n.restarted(t, dir)
 		stats, _ := n.groups.Stats("s", "g")
 		require.Equal(t, *settings, stats.Settings)
 		m = n.peer(t).connect("s", 10)
@@ -162,13 +162,13 @@ func TestARestartKeepsGroups(t *testing.T) {
 
 // TestARestartKeepsIDs checks that repeated writes are recognised, with all kinds of expected versions.
 func TestARestartKeepsIDs(t *testing.T) {
-	folder := t.TempDir()
-	n := runOn(t, folder)
+	dir := t.TempDir()
+	n := runOn(t, dir)
 	p := n.peer(t)
 	p.appended("s", core.ExpectAny, "ab")
 	p.appended("t", core.ExpectNoStream, "c")
 	p.appended("s", core.ExpectAny, "d")
-	n = n.restarted(t, folder)
+	n = n.restarted(t, dir)
 	p = n.peer(t)
 	for _, expected := range []int64{core.ExpectAny, core.ExpectNoStream} {
 		a := p.appended("s", expected, "ab")
@@ -179,21 +179,21 @@ func TestARestartKeepsIDs(t *testing.T) {
 	require.EqualValues(t, 4, p.appended("s", core.ExpectAny, "c").First, "the first use counts")
 }
 
-// TestOneServerHasAFolder checks that a second server does not start, and that its error names the reason.
-func TestOneServerHasAFolder(t *testing.T) {
+// TestOnlyOneServerUsesADirectory checks that a second server does not start, and that its error names the reason.
+func TestOnlyOneServerUsesADirectory(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		folder := t.TempDir()
-		runOn(t, folder)
-		_, err := Start(Config{Listen: memnet.New().Listen, DB: folder})
-		require.EqualError(t, err, "open database: the directory "+folder+" is already in use by this or another process")
+		dir := t.TempDir()
+		runOn(t, dir)
+		_, err := Start(Config{Listen: memnet.New().Listen, DB: dir})
+		require.EqualError(t, err, "open database: the directory "+dir+" is already in use by this or another process")
 
-		file := filepath.Join(folder, "no folder")
+		file := filepath.Join(dir, "no folder")
 		require.NoError(t, os.WriteFile(file, nil, 0o600))
 		_, err = Start(Config{Listen: memnet.New().Listen, DB: file})
 		require.ErrorContains(t, err, file)
 
 		// If the address cannot be used, the directory is not locked.
-		other := filepath.Join(folder, "other")
+		other := filepath.Join(dir, "other")
 		_, err = Start(Config{TCP: "nowhere:port:1", DB: other})
 		require.Error(t, err)
 		require.NoError(t, runOn(t, other).Close())
@@ -242,10 +242,10 @@ func startCommitting(cfg Config) (*Server, *committing, error) {
 }
 
 // runCommitting is runOn with a server whose commits the test controls.
-func runCommitting(t *testing.T, folder string) (*node, *committing) {
+func runCommitting(t *testing.T, dir string) (*node, *committing) {
 	t.Helper()
 	network := memnet.New()
-	s, c, err := startCommitting(Config{Listen: network.Listen, DB: folder, Projections: true})
+	s, c, err := startCommitting(Config{Listen: network.Listen, DB: dir, Projections: true})
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, s.Close()) })
 	return &node{Server: s, network: network}, c
@@ -289,14 +289,14 @@ func TestNothingIsAnsweredBeforeItsCommit(t *testing.T) {
 }
 
 func TestAServerStartsWithoutDiskSpaceForItsEpochRecord(t *testing.T) {
-	folder := t.TempDir()
-	n := runOn(t, folder)
+	dir := t.TempDir()
+	n := runOn(t, dir)
 	n.peer(t).appended("s", core.ExpectAny, "a")
 	require.NoError(t, n.Close())
 
 	network := memnet.New()
-	cfg, now := Config{Listen: network.Listen, DB: folder}.withDefaults()
-	log, err := core.OpenStore(folder)
+	cfg, now := Config{Listen: network.Listen, DB: dir}.withDefaults()
+	log, err := core.OpenStore(dir)
 	require.NoError(t, err)
 	c := &committing{Store: log}
 	full := func(func() error) error { return errors.New("no space left on device") }
@@ -311,10 +311,11 @@ func TestAServerStartsWithoutDiskSpaceForItsEpochRecord(t *testing.T) {
 }
 
 // TestADiskThatIsFull checks that writes are refused and leave nothing behind, not even in the memory of the writer,
-// and that reads go on. When there is room again, the server behaves as if the refused writes had never been sent.
+// and that reads go on. When there is disk space again, the server behaves as if the rejected writes had never been
+// sent.
 func TestADiskThatIsFull(t *testing.T) {
-	folder := t.TempDir()
-	n, c := runCommitting(t, folder)
+	dir := t.TempDir()
+	n, c := runCommitting(t, dir)
 	p := n.adminPeer(t)
 	p.appended("s", core.ExpectAny, "a")
 	p.metadata("s", `{"$maxCount":10}`)
@@ -355,7 +356,7 @@ func TestADiskThatIsFull(t *testing.T) {
 	require.Equal(t, messages.AccessDenied, m.GetResult(), "what it held is not known any more")
 	require.Equal(t, pb.ScavengeDatabaseCompleted_Success, p.scavenge("admin", "changeit").GetResult())
 	log := n.everything(t)
-	n = n.restarted(t, folder)
+	n = n.restarted(t, dir)
 	require.Equal(t, log, n.everything(t)[:len(log)])
 }
 

@@ -34,7 +34,7 @@ const (
 	textReadTooBig         = "Read size too big, should be less than 4096 items"
 	textScavengeInProgress = "Scavenge already in progress."
 	textTooMany            = "There are too many groups."
-	timeoutGrid            = time.Second
+	timeoutCheckInterval   = time.Second
 	typeGroups             = "PersistentConfig1"
 	typeUser               = "$User"
 	firstFrameDeadline     = time.Minute

@@ -17,7 +17,7 @@ import (
 	"github.com/goeventstore/eventstore/server/internal/groupservice"
 )
 
-// slowPattern selects slowType. Each match takes a whole turn, but stays below the limit.
+// slowPattern selects slowType. Each match uses up a whole budget, but stays below the limit.
 const slowPattern = `^(?!(a+)+$)a`
 
 var slowType = strings.Repeat("a", 17) + "!"
@@ -32,7 +32,7 @@ func (p *peer) ofTypes(types ...string) {
 	require.Equal(p.t, messages.WriteEventsCompleted, p.call(m).command)
 }
 
-// logConsumer notes the numbers of the events that a group on $all delivers.
+// logConsumer records the numbers of the events that a group on $all delivers.
 type logConsumer struct {
 	groupservice.Member
 	numbers chan int64
@@ -92,7 +92,7 @@ func TestANewGroupKeepsTheSyntaxOfDotNetWhenItIsLoaded(t *testing.T) {
 	})
 }
 
-// One lock guards all groups, so a group with a slow pattern gives it back after each turn.
+// One lock guards all groups, so a group with a slow pattern releases it whenever its budget is spent.
 func TestAGroupWithSlowMatchesLosesNothingWhenItYields(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := speaking(t, Dialect41())

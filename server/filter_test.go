@@ -151,22 +151,22 @@ func TestFilteredReadsThatFail(t *testing.T) {
 	require.Equal(t, "Error "+textInvalidPosition, read(&pb.FilteredReadAllEvents{MaxCount: proto.Int32(1), CommitPosition: proto.Int64(-2)}, admin...))
 	require.Equal(t, "Success ", read(&pb.FilteredReadAllEvents{}, admin...), "nothing was asked for, so that nobody can tell where the end is")
 	for _, f := range filtersThatAreNone {
-		p.refusal(messages.Of(messages.FilteredReadAllEventsForward, &pb.FilteredReadAllEvents{MaxCount: proto.Int32(1), Filter: f}),
+		p.requireBadRequest(messages.Of(messages.FilteredReadAllEventsForward, &pb.FilteredReadAllEvents{MaxCount: proto.Int32(1), Filter: f}),
 			"FilteredReadAllEventsForward", admin...)
-		p.refusal(messages.Of(messages.FilteredReadAllEventsBackward, &pb.FilteredReadAllEvents{MaxCount: proto.Int32(1), Filter: f}),
+		p.requireBadRequest(messages.Of(messages.FilteredReadAllEventsBackward, &pb.FilteredReadAllEvents{MaxCount: proto.Int32(1), Filter: f}),
 			"FilteredReadAllEventsBackward", admin...)
-		p.refusal(messages.Of(messages.FilteredSubscribeToStream, &pb.FilteredSubscribeToStream{Filter: f}), "FilteredSubscribeToStream", admin...)
+		p.requireBadRequest(messages.Of(messages.FilteredSubscribeToStream, &pb.FilteredSubscribeToStream{Filter: f}), "FilteredSubscribeToStream", admin...)
 	}
-	p.refusal(messages.Raw(messages.FilteredReadAllEventsForward, []byte{7<<3 | 2, 5}), "FilteredReadAllEventsForward", admin...)
-	p.refusal(messages.Raw(messages.FilteredSubscribeToStream, []byte{2 << 3, 2}), "FilteredSubscribeToStream", admin...)
-	p.refusal(messages.Raw(messages.CheckpointReached, nil), "CheckpointReached")
+	p.requireBadRequest(messages.Raw(messages.FilteredReadAllEventsForward, []byte{7<<3 | 2, 5}), "FilteredReadAllEventsForward", admin...)
+	p.requireBadRequest(messages.Raw(messages.FilteredSubscribeToStream, []byte{2 << 3, 2}), "FilteredSubscribeToStream", admin...)
+	p.requireBadRequest(messages.Raw(messages.CheckpointReached, nil), "CheckpointReached")
 
 	older := run(t).peer(t)
 	for command, number := range map[messages.Command]string{
 		messages.FilteredReadAllEventsForward: "186", messages.FilteredReadAllEventsBackward: "188",
 		messages.FilteredSubscribeToStream: "210", messages.CheckpointReached: "211",
 	} {
-		older.refusal(messages.Raw(command, nil), number, admin...)
+		older.requireBadRequest(messages.Raw(command, nil), number, admin...)
 	}
 }
 
@@ -208,7 +208,7 @@ func TestFilteredSubscriptions(t *testing.T) {
 			w.eachKind(8)
 
 			var got []string
-			places := n.places(t, behind)
+			positions := n.positions(t, behind)
 			for range strings.FieldsSeq(c.want) {
 				switch a := p.reply(id); a.command {
 				case messages.CheckpointReached:
@@ -217,7 +217,7 @@ func TestFilteredSubscriptions(t *testing.T) {
 					require.Equal(t, m.GetCommitPosition(), m.GetPreparePosition())
 					interval := max(int(c.interval), 1)
 					n := strings.Count(strings.Join(got, ""), "*") + 1
-					require.Equal(t, places[n*interval-1], m.GetCommitPosition(), "checkpoint %d", n)
+					require.Equal(t, positions[n*interval-1], m.GetCommitPosition(), "checkpoint %d", n)
 					got = append(got, "*")
 				case messages.StreamEventAppeared:
 					var m pb.StreamEventAppeared
@@ -237,14 +237,14 @@ func TestFilteredSubscriptions(t *testing.T) {
 	}
 }
 
-// places returns the positions of the events after one.
-func (n *node) places(t *testing.T, behind int64) (places []int64) {
+// positions returns the positions of the events after one.
+func (n *node) positions(t *testing.T, behind int64) (positions []int64) {
 	t.Helper()
 	require.NoError(t, n.core.Store.Log(store.Position{Commit: behind + 1}, n.core.Store.Tip().Commit, func(r *store.Record) bool {
-		places = append(places, r.Commit)
+		positions = append(positions, r.Commit)
 		return true
 	}))
-	return places
+	return positions
 }
 
 // TestFilteredSubscriptionToOneStream checks that only events of this stream count for checkpoints.

@@ -12,18 +12,18 @@ import (
 func TestTCPAndHTTPRejectAGroupOnAllThatExists(t *testing.T) {
 	for _, dialect := range []Dialect{Dialect41(), Dialect2110()} {
 		n := speaking(t, dialect)
-		refusals := func() []groupAnswer {
+		rejections := func() []groupAnswer {
 			return []groupAnswer{
 				managed(func(done groupservice.Done) { n.groups.Create(adminUser, usualGroup("$all"), done) }),
 				managed(func(done groupservice.Done) { n.groups.Update(adminUser, usualGroup("$all"), done) }),
 				managed(func(done groupservice.Done) { n.groups.Delete(adminUser, "$all", "g", done) }),
 			}
 		}
-		without := refusals()
+		without := rejections()
 		settings := usualGroup("$all")
 		settings.Log = &groups.LogSettings{}
 		n.group(t, settings)
-		require.Equal(t, without, refusals())
+		require.Equal(t, without, rejections())
 		_, taken := n.groups.Take("$all", "g", 1, 1)
 		require.False(t, taken)
 		result, err := n.groups.Connect("$all", "g", &groupservice.Member{}, func(string, bool) error { return nil })

@@ -127,8 +127,8 @@ func (m *memberPeer) park(text string, ids ...uuid.UUID) {
 	})))
 }
 
-// settle waits until the session, the writer and the groups have handled all requests.
-func (m *memberPeer) settle() {
+// awaitIdle waits until the session, the writer and the groups have handled all requests.
+func (m *memberPeer) awaitIdle() {
 	m.t.Helper()
 	require.Equal(m.t, messages.Pong, m.call(messages.Raw(messages.Ping, nil)).command)
 	m.appended("settle", core.ExpectAny, "")
@@ -143,14 +143,14 @@ func TestGroupReplay(t *testing.T) {
 	ids := m.gets(got{subject: "0@s"}, got{subject: "1@s"}, got{subject: "2@s"}, got{subject: "3@s"})
 	m.park("why", ids[2], ids[0], ids[1])
 	m.ack(ids[3])
-	m.settle()
+	m.awaitIdle()
 	parked := parkedStreamOf("s")
 	require.Equal(t, groupservice.DoesNotExist, first(n.groups.Replay(adminUser, "s", "nope", -1)))
 	require.Equal(t, groupservice.AccessDenied, first(n.groups.Replay(nil, "s", "g", -1)))
 	require.Equal(t, groupservice.Success, first(n.groups.Replay(adminUser, "s", "g", 2)), "up to 2")
 	ids = m.gets(got{"0@s", "1@" + parked, 0}, got{"2@s", "0@" + parked, 0})
 	m.ack(ids[0])
-	m.settle()
+	m.awaitIdle()
 	const hidden = `{"$tb":2,"$acl":{"$r":"$admins","$w":"$admins","$d":"$admins","$mr":"$admins","$mw":"$admins"}}`
 	require.Equal(t, []string{hidden}, []string{m.metadataOf(parked)}, "to the letter")
 
@@ -187,7 +187,7 @@ func TestGroupsAreKnownAgain(t *testing.T) {
 	m := p.connect("s", 10)
 	ids := m.gets(got{subject: "0@s"}, got{subject: "1@s"}, got{subject: "2@s"})
 	m.ack(ids[:2]...)
-	m.settle()
+	m.awaitIdle()
 
 	again := groupservice.New(n.core)
 	require.NoError(t, again.Load())
@@ -224,7 +224,7 @@ func TestGroupIsRecreated(t *testing.T) {
 		n.group(t, settings)
 		m := p.connect("s", 10)
 		m.ack(m.gets(got{subject: "0@s"}, got{subject: "1@s"})...)
-		m.settle()
+		m.awaitIdle()
 		n.groups.Delete(adminUser, "s", "g", func(groupservice.Result, string) {})
 		require.Equal(t, messages.SubscriptionDropped, m.reply(m.id).command)
 		require.Equal(t, groupAnswer{groupservice.Success, ""}, managed(func(done groupservice.Done) { n.groups.Create(adminUser, settings, done) }))
@@ -277,7 +277,7 @@ func TestGroupSlowConsumer(t *testing.T) {
 				g, id := fast.message()
 				require.Zero(t, g.retries)
 				fast.ack(id)
-				fast.settle()
+				fast.awaitIdle()
 			}
 		}
 		seen := 0
@@ -348,7 +348,7 @@ func TestGroupsOfManyConnections(t *testing.T) {
 // operation is one event: written, delivered and acked.
 func BenchmarkGroup(b *testing.B) {
 	const each, window = 100, 1000
-	s, err := Start(Config{DB: folder(b)})
+	s, err := Start(Config{DB: dbDir(b)})
 	require.NoError(b, err)
 	b.Cleanup(func() { require.NoError(b, s.Close()) })
 	n := &node{Server: s}

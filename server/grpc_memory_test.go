@@ -116,9 +116,9 @@ func TestIdleRequestsEndWhenMemoryIsShort(t *testing.T) {
 			require.False(t, n.hasAllMemory(), "the client is not idle yet")
 			time.Sleep(held.IdleAfter)
 			require.True(t, n.hasAllMemory())
-			began := time.Now()
+			startedAt := time.Now()
 			ended() //nolint:bodyclose // the end of the test closes it
-			require.Zero(t, time.Since(began), "the append has to end at once")
+			require.Zero(t, time.Since(startedAt), "the append has to end at once")
 			info, err := n.core.View().Info("a")
 			require.NoError(t, err)
 			require.False(t, info.Exists())

@@ -39,7 +39,7 @@ func TestWhoIsServedIsNotSilent(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			network := memnet.New()
 			log := slog.New(slowLog{slog.DiscardHandler, "bad request", takes})
-			s, err := Start(Config{Listen: network.Listen, DB: folder(t), Logger: log})
+			s, err := Start(Config{Listen: network.Listen, DB: dbDir(t), Logger: log})
 			require.NoError(t, err)
 			defer func() { require.NoError(t, s.Close()) }()
 			p := (&node{s, network}).peer(t)

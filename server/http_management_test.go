@@ -184,7 +184,7 @@ func TestMessagesOverHTTP(t *testing.T) {
 
 		require.Equal(t, "nackAll", one.Links[1].Relation)
 		require.Equal(t, http.StatusAccepted, process(one.Links[1].URI+"&action=PARK"), "the consumer's")
-		m.settle()
+		m.awaitIdle()
 		parked, err := n.core.View().Info(parkedStreamOf("a b"))
 		require.NoError(t, err)
 		require.True(t, parked.Exists())

@@ -99,11 +99,11 @@ func TestStreamsOverHTTPAreOff(t *testing.T) {
 
 		a := n.asked(t, http.MethodPost, "/admin/scavenge", "", "ops", "Accept", "application/json")
 		require.Equal(t, http.StatusOK, a.status)
-		var begun struct {
+		var started struct {
 			ID string `json:"scavengeId"`
 		}
-		require.NoError(t, json.Unmarshal(a.body, &begun))
-		require.Equal(t, http.StatusOK, status(http.MethodGet, "/streams/$scavenges/"+begun.ID+"/head/20"))
+		require.NoError(t, json.Unmarshal(a.body, &started))
+		require.Equal(t, http.StatusOK, status(http.MethodGet, "/streams/$scavenges/"+started.ID+"/head/20"))
 
 		var info struct {
 			Features struct {
@@ -127,7 +127,7 @@ func TestNewerGroupSettingsOverHTTP(t *testing.T) {
 		body    string
 		status  int
 		reason  string
-		text    string // the body of a refusal
+		text    string // the body of a rejection
 		want    groupConfig
 	}{
 		{dialect: Dialect20(), body: `{"bufferSize": 0}`, status: 400, reason: "Buffer Size (0) must be positive"},

@@ -52,15 +52,15 @@ func TestAPageAfterItsETagChanged(t *testing.T) {
 // TestPagesInMemoryAreNotCached checks that a browser does not show the events of an earlier server for a year. Only a
 // log on disk is still there after a restart.
 func TestPagesInMemoryAreNotCached(t *testing.T) {
-	for _, folder := range []string{"", t.TempDir()} {
+	for _, dir := range []string{"", t.TempDir()} {
 		network := memnet.New()
-		s, err := Start(Config{Listen: network.Listen, DB: folder})
+		s, err := Start(Config{Listen: network.Listen, DB: dir})
 		require.NoError(t, err)
 		n := &node{Server: s, network: network}
 		n.peer(t).appended("s", core.ExpectNoStream, "ab")
 		for _, path := range []string{"/streams/s/0/forward/1", "/streams/s/0"} {
 			header := n.asked(t, http.MethodGet, path, "", "", "Accept", mediaJSON).header.Get("Cache-Control")
-			require.Equal(t, folder != "", strings.Contains(header, "max-age=31536000"), header)
+			require.Equal(t, dir != "", strings.Contains(header, "max-age=31536000"), header)
 		}
 		require.NoError(t, s.Close())
 	}

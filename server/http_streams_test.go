@@ -185,7 +185,7 @@ func TestETagsOverHTTP(t *testing.T) {
 func raw(t *testing.T, sent string) string {
 	t.Helper()
 	network := memnet.New()
-	s, err := Start(Config{Listen: network.Listen, HTTP: "127.0.0.1:2113", DB: folder(t)})
+	s, err := Start(Config{Listen: network.Listen, HTTP: "127.0.0.1:2113", DB: dbDir(t)})
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, s.Close()) })
 	c, err := network.Dial(t.Context(), "tcp", "127.0.0.1:2113")
@@ -254,7 +254,7 @@ func TestReasonsOnTheWire(t *testing.T) {
 
 // TestShutdownOverHTTP checks that the server ends, whether or not its reply arrives.
 func TestShutdownOverHTTP(t *testing.T) {
-	s, err := Start(Config{DB: folder(t)})
+	s, err := Start(Config{DB: dbDir(t)})
 	require.NoError(t, err)
 	r, err := http.NewRequestWithContext(t.Context(), http.MethodPost, s.HTTPURL()+"/admin/shutdown", nil)
 	require.NoError(t, err)

@@ -89,14 +89,14 @@ const (
 	smallStore      = "small"   // its file cannot grow until the test sends a line
 )
 
-// serveFolder is the main function of such a server. It prints its address, and ends when its input ends.
-func serveFolder(kind, folder string) error {
+// serveDir is the main function of such a server. It prints its address, and ends when its input ends.
+func serveDir(kind, dir string) error {
 	if kind == smallStore {
 		if err := limitFiles(smallFile); err != nil {
 			return err
 		}
 	}
-	cfg := Config{DB: folder, HTTP: Off, Projections: kind == correctStore}
+	cfg := Config{DB: dir, HTTP: Off, Projections: kind == correctStore}
 	var s *Server
 	var log *committing
 	var err error
@@ -147,11 +147,11 @@ type served struct {
 	in     io.WriteCloser // the server ends when it is closed
 }
 
-func startServed(ctx context.Context, t *testing.T, kind, folder string) *served {
+func startServed(ctx context.Context, t *testing.T, kind, dir string) *served {
 	t.Helper()
 	program, err := os.Executable()
 	require.NoError(t, err)
-	p := &served{Cmd: exec.CommandContext(ctx, program, folder)}
+	p := &served{Cmd: exec.CommandContext(ctx, program, dir)}
 	p.Env = append(os.Environ(), servedVariable+"="+kind)
 	p.Stderr = &p.stderr
 	p.WaitDelay = 5 * time.Second
@@ -174,7 +174,7 @@ type killing struct {
 	kind    string
 	random  *rand.Rand
 	ctx     context.Context //nolint:containedctx // of one test, which made it: the guard against hangs
-	folder  string
+	dir     string
 	longest time.Duration // the longest time for which a server runs
 	streams []*killedStream
 
@@ -205,7 +205,7 @@ const (
 
 func newKilling(t *testing.T, plan kills.Plan, kind string) *killing {
 	t.Helper()
-	k := &killing{kind: kind, random: plan.Random, folder: t.TempDir(), longest: 150 * time.Millisecond, checkpoint: -1}
+	k := &killing{kind: kind, random: plan.Random, dir: t.TempDir(), longest: 150 * time.Millisecond, checkpoint: -1}
 	for i := range killedStreams {
 		k.streams = append(k.streams, &killedStream{name: fmt.Sprint("killed-", i)})
 	}
@@ -226,7 +226,7 @@ func (k *killing) round(t *testing.T) error {
 		}
 		return nil
 	}
-	p := startServed(k.ctx, t, k.kind, k.folder)
+	p := startServed(k.ctx, t, k.kind, k.dir)
 	defer func() {
 		_ = p.Process.Kill()
 		_ = p.Wait()
@@ -257,7 +257,7 @@ func (k *killing) startAndKill(t *testing.T, pause time.Duration) *served {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(k.ctx, pause)
 	defer cancel()
-	p := startServed(ctx, t, k.kind, k.folder)
+	p := startServed(ctx, t, k.kind, k.dir)
 	_ = p.Wait()
 	return p
 }
@@ -265,7 +265,7 @@ func (k *killing) startAndKill(t *testing.T, pause time.Duration) *served {
 // finish checks everything with a last server.
 func (k *killing) finish(t *testing.T) error {
 	t.Helper()
-	p := startServed(k.ctx, t, k.kind, k.folder)
+	p := startServed(k.ctx, t, k.kind, k.dir)
 	require.NotEmpty(t, p.addr, "it did not start: %s", &p.stderr)
 	if err := k.check(p.addr); err != nil {
 		return err
@@ -382,7 +382,7 @@ func (s *killedStream) write(ctx context.Context, addr string, random *rand.Rand
 			m := messages.Append{Stream: s.name, Expected: core.ExpectAny}
 			var a killedAppend
 			count, size := 1+random.IntN(5), 2000
-			if random.IntN(300) == 0 { // so many that the server stores them in portions
+			if random.IntN(300) == 0 { // so many that the server stores them in chunks
 				count, size = 6000, 10
 			}
 			for range count {

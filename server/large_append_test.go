@@ -26,8 +26,8 @@ func manyEvents(n int) []messages.NewEvent {
 
 // A large append on disk does not hold up appends to other streams. Nobody sees a part of it.
 func TestALargeAppendHoldsUpNobody(t *testing.T) {
-	folder := t.TempDir()
-	n := runOn(t, folder)
+	dir := t.TempDir()
+	n := runOn(t, dir)
 	events := manyEvents(testenv.ByLane(10_000, 100_000))
 	done := make(chan messages.AppendCompleted, 1)
 	request := func(stream string, events []messages.NewEvent, reply func(*core.Outcome)) *core.Request {
@@ -71,7 +71,7 @@ func TestALargeAppendHoldsUpNobody(t *testing.T) {
 	}
 	require.Equal(t, messages.Success, a.Result, a.Message)
 	require.EqualValues(t, len(events)-1, a.Last)
-	// The first one always overtakes. The others compete with the portions, of which only the full lane has many.
+	// The first one always overtakes. The others compete with the chunks, of which only the full lane has many.
 	require.GreaterOrEqual(t, overtook, testenv.ByLane(1, 3), "appends that came later and were confirmed earlier")
 	check := func() {
 		last := store.Position{}
@@ -92,7 +92,7 @@ func TestALargeAppendHoldsUpNobody(t *testing.T) {
 		}())
 	}
 	check()
-	n = n.restarted(t, folder)
+	n = n.restarted(t, dir)
 	check()
 	repeated, err := n.core.Write(&messages.Append{Stream: "large", Expected: core.ExpectNoStream, Events: events})
 	require.NoError(t, err)

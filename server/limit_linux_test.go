@@ -33,12 +33,12 @@ func limitFiles(size uint64) error {
 }
 
 // TestAFileThatMayNotGrow fills the file of a server in another process. Then writes are refused, and all acknowledged
-// events can be read. With more room, writes succeed again. The next server has all acknowledged events and none of the
-// refused ones.
+// events can be read. With more disk space, writes succeed again. The next server has all acknowledged events and none
+// of the refused ones.
 func TestAFileThatMayNotGrow(t *testing.T) {
 	t.Parallel() // the test mostly waits
-	ctx, folder := t.Context(), t.TempDir()
-	p := startServed(ctx, t, smallStore, folder)
+	ctx, dir := t.Context(), t.TempDir()
+	p := startServed(ctx, t, smallStore, dir)
 	require.NotEmpty(t, p.addr, "it did not start: %s", &p.stderr)
 	c, err := dialKilled(t.Context(), p.addr)
 	require.NoError(t, err)
@@ -87,17 +87,17 @@ func TestAFileThatMayNotGrow(t *testing.T) {
 	require.NoError(t, p.in.Close())
 	require.NoError(t, p.Wait(), "%s", &p.stderr)
 
-	n := runOn(t, folder)
+	n := runOn(t, dir)
 	require.EqualValues(t, len(kept)-1, n.lastOf(t, "s"))
 	n.peer(t).appended("s", int64(len(kept)-1), "a")
 }
 
 // touched returns how many KiB of a server's file are in memory because they were read.
-func touched(t *testing.T, folder string) int64 {
+func touched(t *testing.T, dir string) int64 {
 	t.Helper()
 	maps, err := os.ReadFile("/proc/self/smaps")
 	require.NoError(t, err)
-	_, of, found := strings.Cut(string(maps), filepath.Join(folder, store.DiskFile))
+	_, of, found := strings.Cut(string(maps), filepath.Join(dir, store.DiskFile))
 	require.True(t, found)
 	_, rss, found := strings.Cut(of, "\nRss:")
 	require.True(t, found)

@@ -86,24 +86,24 @@ type modelServer struct {
 type modelAnswer struct {
 	result      messages.OperationResult
 	first, last int64
-	current     int64 // for a refusal
+	current     int64 // for a rejection
 	stored      bool
 }
 
-func modelRefusal(result messages.OperationResult, current int64) modelAnswer {
+func modelRejection(result messages.OperationResult, current int64) modelAnswer {
 	return modelAnswer{result: result, first: math.MinInt32, last: math.MinInt32, current: current}
 }
 
 // write decides a write in the steps of a real server.
 func (m *modelServer) write(name string, expected int64, ids []string) modelAnswer {
 	s := m.streams[name]
-	wrong := modelRefusal(messages.WrongExpectedVersion, s.last())
+	wrong := modelRejection(messages.WrongExpectedVersion, s.last())
 	if s.hard {
-		return modelRefusal(messages.StreamDeleted, -1)
+		return modelRejection(messages.StreamDeleted, -1)
 	}
 	if expected == -4 {
 		if s.soft() {
-			return modelRefusal(messages.StreamDeleted, -1)
+			return modelRejection(messages.StreamDeleted, -1)
 		}
 		if s.last() < 0 && len(s.meta) == 0 {
 			return wrong
@@ -170,7 +170,7 @@ func (m *modelServer) store(name string, ids []string) modelAnswer {
 func (m *modelServer) writeMetadata(name string, to modelMetadata) modelAnswer {
 	s := m.streams[name]
 	if s.hard && (len(s.meta) == 0 || s.forgotten) {
-		return modelRefusal(messages.StreamDeleted, -1)
+		return modelRejection(messages.StreamDeleted, -1)
 	}
 	soft := s.soft()
 	s.meta = append(s.meta, to)
@@ -189,10 +189,10 @@ func (m *modelServer) delete(name string, expected int64, hard bool) modelAnswer
 	s := m.streams[name]
 	switch {
 	case s.hard:
-		return modelRefusal(messages.StreamDeleted, -1)
+		return modelRejection(messages.StreamDeleted, -1)
 	case expected == -2, expected == s.last(), expected == -1 && s.soft():
 	default:
-		return modelRefusal(messages.WrongExpectedVersion, s.last())
+		return modelRejection(messages.WrongExpectedVersion, s.last())
 	}
 	if hard {
 		s.hard = true

@@ -37,8 +37,8 @@ func TestSeveralStreamsWaitForALargeAppend(t *testing.T) {
 
 // Each state of the log on disk, which is what readers and the next start see, has both events of an append or neither.
 func TestSeveralStreamsAreOneCommitOnDisk(t *testing.T) {
-	folder := t.TempDir()
-	n := runOn(t, folder)
+	dir := t.TempDir()
+	n := runOn(t, dir)
 	pair := func(a, b []messages.NewEvent) *core.Several {
 		return &core.Several{Order: []int{0, 1}, Parts: []core.Part{
 			{Append: messages.Append{Stream: "a", Expected: core.ExpectAny, Events: a}},
@@ -65,7 +65,7 @@ func TestSeveralStreamsAreOneCommitOnDisk(t *testing.T) {
 	}
 	require.NoError(t, <-ended)
 
-	n = n.restarted(t, folder)
+	n = n.restarted(t, dir)
 	outcome, err := n.core.AppendSeveral(pair(a, b))
 	require.NoError(t, err)
 	require.False(t, outcome.Failed())
@@ -96,11 +96,11 @@ func appendSeveralForever(s *Server) {
 
 func TestKillsLeaveAppendsToSeveralStreamsWhole(t *testing.T) {
 	testenv.FullLaneOnly(t)
-	plan, folder := kills.Make(t, 10), t.TempDir()
+	plan, dir := kills.Make(t, 10), t.TempDir()
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute+time.Duration(plan.Kills)*2*time.Second)
 	defer cancel()
 	for range plan.Kills {
-		p := startServed(ctx, t, severalStore, folder)
+		p := startServed(ctx, t, severalStore, dir)
 		require.True(t, p.lines.Scan(), "it did not append: %s", &p.stderr)
 		time.AfterFunc(time.Duration(plan.Random.Int64N(int64(100*time.Millisecond))), func() { _ = p.Process.Kill() })
 		line := p.lines.Text()
@@ -111,7 +111,7 @@ func TestKillsLeaveAppendsToSeveralStreamsWhole(t *testing.T) {
 		acknowledged, err := strconv.ParseInt(line, 10, 64)
 		require.NoError(t, err)
 
-		s, err := Start(Config{DB: folder, HTTP: Off})
+		s, err := Start(Config{DB: dir, HTTP: Off})
 		require.NoError(t, err)
 		var last []int64
 		for _, stream := range killedTogether {

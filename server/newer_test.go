@@ -51,11 +51,11 @@ func TestWritesAreReordered(t *testing.T) {
 				return
 			}
 			require.Equal(t, []messages.OperationResult{success, wrong, wrong, wrong, wrong}, p.together("s", 5))
-			began := time.Now()
+			startedAt := time.Now()
 			p.appended("s", 0, "z")
-			require.Equal(t, time.Millisecond, time.Since(began))
+			require.Equal(t, time.Millisecond, time.Since(startedAt))
 			p.appended("s", 1, "y")
-			require.Equal(t, 2*time.Millisecond, time.Since(began))
+			require.Equal(t, 2*time.Millisecond, time.Since(startedAt))
 		})
 	}
 }
@@ -142,10 +142,10 @@ func TestPermissionsComeBeforeTheState(t *testing.T) {
 
 // TestGroupsOfOtherDialects checks that each dialect reads the groups and the checkpoints that another one has stored.
 func TestGroupsOfOtherDialects(t *testing.T) {
-	folder := t.TempDir()
+	dir := t.TempDir()
 	for i, g := range []core.Generation{core.Generation41, core.Generation2310, core.Generation20, core.Generation2110} {
 		network := memnet.New()
-		s, err := Start(Config{Listen: network.Listen, DB: folder, Dialect: of(g)})
+		s, err := Start(Config{Listen: network.Listen, DB: dir, Dialect: of(g)})
 		require.NoError(t, err)
 		n := &node{Server: s, network: network}
 		p := n.peer(t)
@@ -161,7 +161,7 @@ func TestGroupsOfOtherDialects(t *testing.T) {
 		require.EqualValues(t, 2, stats.Settings.StartFrom)
 		m := p.connect("s", 1)
 		m.ack(m.gets(got{subject: fmt.Sprint(2+i, "@s")})...)
-		m.settle()
+		m.awaitIdle()
 		n.group(t, usualGroup(fmt.Sprint("other-", i))) // stores all groups again
 		require.NoError(t, s.Close())
 	}

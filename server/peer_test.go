@@ -20,7 +20,7 @@ import (
 
 func TestMain(m *testing.M) {
 	if kind := os.Getenv(servedVariable); kind != "" {
-		if err := serveFolder(kind, os.Args[1]); err != nil {
+		if err := serveDir(kind, os.Args[1]); err != nil {
 			fmt.Fprintln(os.Stderr, err)
 			os.Exit(4) // 1 would look like a kill on Windows
 		}
@@ -40,8 +40,8 @@ type node struct {
 // onDisk is the variable that makes all tests keep their logs on disk.
 const onDisk = testenv.Disk
 
-// folder returns the directory for the log of a test, "" for a log in memory.
-func folder(tb testing.TB) string {
+// dbDir returns the directory for the log of a test, "" for a log in memory.
+func dbDir(tb testing.TB) string {
 	tb.Helper()
 	if onDisk.Get() == "" {
 		return ""
@@ -53,7 +53,7 @@ func folder(tb testing.TB) string {
 func run(tb testing.TB, opts ...memnet.Option) *node {
 	tb.Helper()
 	network := memnet.New(opts...)
-	s, err := Start(Config{Listen: network.Listen, DB: folder(tb)})
+	s, err := Start(Config{Listen: network.Listen, DB: dbDir(tb)})
 	require.NoError(tb, err)
 	tb.Cleanup(func() { require.NoError(tb, s.Close()) })
 	return &node{Server: s, network: network}

@@ -32,9 +32,9 @@ func requireWritten(t *testing.T, n *core.Node, m *messages.Append, first int64)
 // TestALargeWriteIsRecognized checks that a repeated write with Any is not stored twice after a large write, whose ids
 // need more memory than the server has for all ids, and neither is the large write.
 func TestALargeWriteIsRecognized(t *testing.T) {
-	for name, folder := range map[string]string{"memory": "", "disk": t.TempDir()} {
+	for name, dir := range map[string]string{"memory": "", "disk": t.TempDir()} {
 		t.Run(name, func(t *testing.T) {
-			n := runOn(t, folder)
+			n := runOn(t, dir)
 			small := &messages.Append{Stream: "small", Expected: core.ExpectAny, Events: events("ab")}
 			large := &messages.Append{Stream: strings.Repeat("large", 100), Expected: core.ExpectAny}
 			for range 10_000 {

@@ -44,9 +44,9 @@ func securely(t *testing.T, test func(t *testing.T, n *node, dial func() net.Con
 			require.NoError(t, err)
 			return nc
 		}, trust)
-		begun := time.Now()
+		startedAt := time.Now()
 		require.NoError(t, s.Close())
-		require.Zero(t, time.Since(begun), "no peer holds up the end")
+		require.Zero(t, time.Since(startedAt), "no peer holds up the end")
 	})
 }
 
@@ -115,13 +115,13 @@ func TestAHandshakeThatDoesNotEnd(t *testing.T) {
 	securely(t, func(t *testing.T, n *node, dial func() net.Conn, trust *tls.Config) {
 		ended := func(nc net.Conn) {
 			t.Helper()
-			begun := time.Now()
+			startedAt := time.Now()
 			for buf := make([]byte, 1<<10); ; {
 				if _, err := nc.Read(buf); err != nil {
 					break
 				}
 			}
-			require.LessOrEqual(t, time.Since(begun), firstFrameDeadline)
+			require.LessOrEqual(t, time.Since(startedAt), firstFrameDeadline)
 			_ = nc.Close()
 		}
 		silent, drips, plain := dial(), dial(), dial()
@@ -148,7 +148,7 @@ func TestAHandshakeThatDoesNotEnd(t *testing.T) {
 	})
 }
 
-// A client that does not read is disconnected without a TLS close message, because there is no room for it.
+// A client that does not read is disconnected without a TLS close message, because the send buffer is full.
 func TestAPeerThatDoesNotReadDoesNotDelayClose(t *testing.T) {
 	securely(t, func(t *testing.T, _ *node, dial func() net.Conn, trust *tls.Config) {
 		nc := tls.Client(dial(), trust)

@@ -31,7 +31,7 @@ func TestBodiesThatAreNotRecorded(t *testing.T) {
 	const name = "\x0a\x01s"
 	negativeCountOfFiveBytes := p.call(messages.Raw(messages.ReadStreamEventsForward, []byte(name+"\x18\xff\xff\xff\xff\x0f")))
 	require.Equal(t, messages.ReadStreamEventsForwardCompleted, negativeCountOfFiveBytes.command)
-	p.refusal(messages.Raw(messages.WriteEvents, []byte(name+"\x1a\x02\x10\x00")), "WriteEvents") // the type of the event is a number
+	p.requireBadRequest(messages.Raw(messages.WriteEvents, []byte(name+"\x1a\x02\x10\x00")), "WriteEvents") // the type of the event is a number
 
 	// In a name that is not UTF-8, the invalid bytes are replaced.
 	p.appended("\xff\xfe", core.ExpectNoStream, "b")
@@ -137,7 +137,7 @@ func TestFirstFrameDeadline(t *testing.T) {
 // TestMain checks that no goroutine is left.
 func TestCloseEndsEverything(t *testing.T) {
 	network := memnet.New()
-	s, err := Start(Config{Listen: network.Listen, DB: folder(t)})
+	s, err := Start(Config{Listen: network.Listen, DB: dbDir(t)})
 	require.NoError(t, err)
 	n := &node{Server: s, network: network}
 	var peers []*peer
@@ -205,7 +205,7 @@ func TestAFakeClockAndIDs(t *testing.T) {
 // TestAStoreThatFails checks that a write times out if the store does not know whether it was stored. After that,
 // writes are refused and reads go on.
 func TestAStoreThatFails(t *testing.T) {
-	n, c := runCommitting(t, folder(t))
+	n, c := runCommitting(t, dbDir(t))
 	p, other := n.peer(t), n.peer(t)
 	p.appended("before", core.ExpectAny, "x")
 	require.NoError(t, n.WaitForProjections(t.Context()))

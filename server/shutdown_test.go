@@ -34,7 +34,7 @@ func TestShutdown(t *testing.T) {
 		var m pb.NotHandled
 		require.NoError(t, messages.Reply{Command: refused.command, Body: refused.body}.Unmarshal(&m))
 		require.Equal(t, pb.NotHandled_NotReady, m.GetReason())
-		begun := time.Now()
+		startedAt := time.Now()
 		rest()
 		for _, dropped := range []answer{p.reply(stream), p.reply(all), member.reply(member.id)} {
 			require.Equal(t, messages.SubscriptionDropped, dropped.command)
@@ -42,7 +42,7 @@ func TestShutdown(t *testing.T) {
 		}
 		require.Equal(t, messages.Pong, other.call(messages.Raw(messages.Ping, nil)).command, "it is still there")
 		other.closed()
-		require.Equal(t, shutdownTime, time.Since(begun))
+		require.Equal(t, shutdownTime, time.Since(startedAt))
 		synctest.Wait()
 		_, err := n.network.Dial(context.Background(), "tcp", n.listener.Addr().String())
 		require.Error(t, err)

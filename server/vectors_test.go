@@ -27,8 +27,8 @@ var volatile = map[messages.Command][]string{
 	messages.ReadStreamEventsBackwardCompleted: {"1.1.9", "1.1.10", "6"},
 }
 
-// settled returns a body with its volatile fields set to 1. Negative values stay, because they are constants.
-func settled(t *testing.T, body []byte, path string, fields []string) []byte {
+// normalized returns a body with its volatile fields set to 1. Negative values stay, because they are constants.
+func normalized(t *testing.T, body []byte, path string, fields []string) []byte {
 	t.Helper()
 	var out []byte
 	for len(body) > 0 {
@@ -51,7 +51,7 @@ func settled(t *testing.T, body []byte, path string, fields []string) []byte {
 			require.Positive(t, n)
 			body = body[n:]
 			if slices.ContainsFunc(fields, func(f string) bool { return strings.HasPrefix(f, at+".") }) {
-				v = settled(t, v, at+".", fields)
+				v = normalized(t, v, at+".", fields)
 			}
 			out = protowire.AppendBytes(out, v)
 		default:
@@ -92,7 +92,7 @@ func TestVectors(t *testing.T) {
 			if fields == nil {
 				require.Equal(t, want.Body, got.body, what)
 			} else {
-				require.Equal(t, hex.EncodeToString(settled(t, want.Body, "", fields)), hex.EncodeToString(settled(t, got.body, "", fields)), what)
+				require.Equal(t, hex.EncodeToString(normalized(t, want.Body, "", fields)), hex.EncodeToString(normalized(t, got.body, "", fields)), what)
 			}
 			compared++
 		default:

@@ -14,8 +14,8 @@ import (
 	"github.com/goeventstore/eventstore/server/internal/core"
 )
 
-// refusalText has the error messages of refused writes.
-var refusalText = map[messages.OperationResult]string{
+// rejectionText has the error messages of rejected writes.
+var rejectionText = map[messages.OperationResult]string{
 	messages.WrongExpectedVersion: "Wrong expected version.",
 	messages.StreamDeleted:        "Stream is deleted.",
 	messages.AccessDenied:         "Access denied.",
@@ -45,7 +45,7 @@ func (p *peer) outcome(stream string, expected int64, letters string) outcome {
 		require.Equal(p.t, messages.FailedNumber, m.Last)
 		require.Equal(p.t, messages.FailedNumber, m.Prepare)
 		require.Zero(p.t, m.Commit)
-		require.Equal(p.t, refusalText[m.Result], m.Message)
+		require.Equal(p.t, rejectionText[m.Result], m.Message)
 		return outcome{result: m.Result, current: m.CurrentVersion}
 	}
 	require.Equal(p.t, m.Prepare, m.Commit)
@@ -138,7 +138,7 @@ func TestTheSameWriteTwiceInOneSegment(t *testing.T) {
 		for _, expected := range []int64{core.ExpectNoStream, core.ExpectAny} {
 			synctest.Test(t, func(t *testing.T) {
 				n := run(t)
-				began := time.Now()
+				startedAt := time.Now()
 				p := n.peer(t)
 				time.Sleep(at)
 				request := &messages.Append{Stream: "s", Expected: expected, Events: events("a")}
@@ -148,10 +148,10 @@ func TestTheSameWriteTwiceInOneSegment(t *testing.T) {
 				require.NoError(t, m.Decode(p.reply(first).body))
 				require.Equal(t, written(0, 0, m.Commit), m)
 				require.Equal(t, messages.Pong, p.reply(third).command)
-				require.Equal(t, at, time.Since(began))
+				require.Equal(t, at, time.Since(startedAt))
 				require.NoError(t, m.Decode(p.reply(second).body))
 				require.Equal(t, core.RejectedWrite(messages.CommitTimeout, -1), m)
-				require.Equal(t, want, time.Since(began), "sent after %s", at)
+				require.Equal(t, want, time.Since(startedAt), "sent after %s", at)
 				require.Equal(t, written(0, 0, -1), p.append("s", expected, "a"))
 			})
 		}
@@ -160,7 +160,7 @@ func TestTheSameWriteTwiceInOneSegment(t *testing.T) {
 
 func TestEachWaitingWriteTimesOutAtItsOwnTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		p, began := run(t).peer(t), time.Now()
+		p, startedAt := run(t).peer(t), time.Now()
 		var copies []messages.ID
 		for _, stream := range []string{"a", "b"} {
 			request, second := &messages.Append{Stream: stream, Expected: core.ExpectAny, Events: events(stream)}, p.id()
@@ -170,7 +170,7 @@ func TestEachWaitingWriteTimesOutAtItsOwnTime(t *testing.T) {
 		}
 		for i, want := range []time.Duration{2 * time.Second, 3 * time.Second} {
 			require.Equal(t, messages.CommitTimeout, p.result(copies[i]))
-			require.Equal(t, want, time.Since(began))
+			require.Equal(t, want, time.Since(startedAt))
 		}
 	})
 }
@@ -192,8 +192,8 @@ func TestWhatTimesOutIsForgottenWithItsConnection(t *testing.T) {
 		p.write(slices.Concat(frame(t, first, request), frame(t, second, request))) // the ids of both are known now
 		p.reply(first)
 		p.reply(second)
-		began := time.Now()
+		startedAt := time.Now()
 		require.NoError(t, n.Close())
-		require.Zero(t, time.Since(began))
+		require.Zero(t, time.Since(startedAt))
 	})
 }

@@ -160,10 +160,10 @@ func TestPauseDuringACall(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		client := run(t).Client(t)
 		var got received
-		began, returned := make(chan struct{}, 10), new(atomic.Bool)
+		started, returned := make(chan struct{}, 10), new(atomic.Bool)
 		p := start(t, client, readside.Config{LeaseTTL: 5 * time.Second, Sides: []readside.Side{{
 			ID: "accounts", Handler: func(ctx context.Context, r *chiefpb.HandleReadSideRequest) error {
-				began <- struct{}{}
+				started <- struct{}{}
 				select {
 				case <-time.After(time.Second):
 				case <-ctx.Done():
@@ -174,7 +174,7 @@ func TestPauseDuringACall(t *testing.T) {
 			},
 		}}})
 		events(t, client, 2, "ann")
-		<-began
+		<-started
 		require.NoError(t, p.Pause(t.Context(), "accounts", readside.AllShards))
 		require.True(t, returned.Load())
 		require.Equal(t, []uint32{1}, got.of("ann"))
@@ -198,10 +198,10 @@ func TestResumeAndRestartAfterARepair(t *testing.T) {
 		time.Sleep(3 * time.Second) // the waits grow
 		got.setFail(nil)
 		skips.setFail(nil)
-		began := time.Now()
+		startedAt := time.Now()
 		require.NoError(t, p.Resume(t.Context(), "accounts", readside.AllShards))
 		got.until(t, "ann", 1, 2, 3)
-		require.Less(t, time.Since(began), 2*time.Second)
+		require.Less(t, time.Since(startedAt), 2*time.Second)
 
 		require.NoError(t, p.Restart(t.Context(), "skips", readside.AllShards))
 		skips.until(t, "ann", 1, 3, 1, 2, 3)

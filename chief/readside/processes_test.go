@@ -231,16 +231,16 @@ func TestAStartAfterACrash(t *testing.T) {
 			client := srv.Client(t, eventstore.WithLogger(slog.New(slog.NewTextHandler(&log, nil))))
 			events(t, client, 1, "a", "b")
 			cfg.Process, cfg.Exclusive = "next", exclusive
-			began := time.Now()
+			startedAt := time.Now()
 			start(t, client, cfg)
 			got.until(t, "a", 1)
 			got.until(t, "b", 1)
 			if exclusive {
-				require.Less(t, time.Since(began), 100*time.Millisecond)
+				require.Less(t, time.Since(startedAt), 100*time.Millisecond)
 				require.NotContains(t, log.String(), "lease")
 				return
 			}
-			require.Greater(t, time.Since(began), 10*time.Second)
+			require.Greater(t, time.Since(startedAt), 10*time.Second)
 			require.Contains(t, log.String(), `if it has crashed, its shards wait until the lease expires" process=crashed lease_ends_in=1`)
 			require.Contains(t, log.String(), `msg="read side is waiting for a lease held by another process" lease=accounts~0~1 process=crashed`)
 			require.Equal(t, 1, strings.Count(log.String(), "a process has not renewed its lease"))

@@ -48,10 +48,10 @@ func (c droppingConn) Write(b []byte) (int, error) {
 }
 
 // open starts the server with the files in a directory.
-func (d *database) open(t *testing.T, folder string) {
+func (d *database) open(t *testing.T, dir string) {
 	t.Helper()
 	l := bufconn.Listen(1 << 20)
-	srv, err := server.Start(server.Config{HTTP: server.Off, DB: folder, Listen: func(string, string) (net.Listener, error) { return l, nil }})
+	srv, err := server.Start(server.Config{HTTP: server.Off, DB: dir, Listen: func(string, string) (net.Listener, error) { return l, nil }})
 	require.NoError(t, err)
 	d.Server = srv
 	d.listener.Store(l)
@@ -77,22 +77,22 @@ func (d *database) client(t *testing.T) *eventstore.Client {
 	return c
 }
 
-func (d *database) backup(t *testing.T) (folder string) {
+func (d *database) backup(t *testing.T) (dir string) {
 	t.Helper()
-	folder = t.TempDir()
-	file, err := os.Create(filepath.Join(folder, "eventstore.db")) // #nosec G304 -- a directory of the test
+	dir = t.TempDir()
+	file, err := os.Create(filepath.Join(dir, "eventstore.db")) // #nosec G304 -- a directory of the test
 	require.NoError(t, err)
 	require.NoError(t, d.Backup(t.Context(), file))
 	require.NoError(t, file.Close())
-	return folder
+	return dir
 }
 
 // restore replaces the server. The clients find the new one after meanwhile has returned.
-func (d *database) restore(t *testing.T, folder string, meanwhile func(*eventstore.Client)) {
+func (d *database) restore(t *testing.T, dir string, meanwhile func(*eventstore.Client)) {
 	t.Helper()
 	require.NoError(t, d.Close())
 	next := new(database)
-	next.open(t, folder)
+	next.open(t, dir)
 	meanwhile(next.client(t))
 	d.Server = next.Server
 	d.listener.Store(next.listener.Load())
@@ -118,17 +118,17 @@ func TestNoEventIsLeftOutAfterARestore(t *testing.T) {
 				events(t, client, 1, "ann")
 				got.until(t, "ann", 1)
 				time.Sleep(2 * time.Second) // the checkpoint is saved
-				folder := db.backup(t)
+				dir := db.backup(t)
 				events(t, client, 10, "lost-0", "lost-1")
 				got.upTo(t, "lost-0", 10)
 				got.upTo(t, "lost-1", 10)
 				time.Sleep(test.age)
-				db.restore(t, folder, func(c *eventstore.Client) { events(t, c, test.after, ids(2)...) })
-				began := time.Now()
+				db.restore(t, dir, func(c *eventstore.Client) { events(t, c, test.after, ids(2)...) })
+				startedAt := time.Now()
 				for _, id := range ids(2) {
 					require.Len(t, got.upTo(t, id, uint32(test.after)), test.after)
 				}
-				require.Less(t, time.Since(began), 3*time.Second)
+				require.Less(t, time.Since(startedAt), 3*time.Second)
 				time.Sleep(20 * time.Second) // the process must not take itself for dead
 				events(t, client, 1, "ann")
 				got.until(t, "ann", 1, 2)
@@ -146,12 +146,12 @@ func TestASaveThatReachesARestoredServerIsUndone(t *testing.T) {
 		start(t, client, readside.Config{Shards: 1, LeaseTTL: 15 * time.Second, Sides: []readside.Side{{ID: "accounts", Handler: got.handle}}})
 		events(t, client, 1, "ann")
 		time.Sleep(3 * time.Second)
-		folder := db.backup(t)
+		dir := db.backup(t)
 		db.dropSave.Store(true)
 		events(t, client, 10, "lost")
 		time.Sleep(1500 * time.Millisecond)
 		require.False(t, db.dropSave.Load())
-		db.restore(t, folder, func(c *eventstore.Client) { events(t, c, 50, "next") })
+		db.restore(t, dir, func(c *eventstore.Client) { events(t, c, 50, "next") })
 		time.Sleep(10 * time.Second)
 		require.Len(t, got.of("next"), 50)
 	})
@@ -165,10 +165,10 @@ func TestARestoreGivesBackNoLease(t *testing.T) {
 		cfg := readside.Config{Shards: 2, LeaseTTL: 15 * time.Second, Sides: []readside.Side{{ID: "accounts", Handler: got.handle}}}
 		start(t, db.client(t), cfg)
 		time.Sleep(time.Second)
-		folder := db.backup(t)
+		dir := db.backup(t)
 		start(t, db.client(t), cfg)
 		time.Sleep(3 * time.Second)
-		db.restore(t, folder, func(c *eventstore.Client) { events(t, c, 1, ids(2)...) })
+		db.restore(t, dir, func(c *eventstore.Client) { events(t, c, 1, ids(2)...) })
 		for _, id := range ids(2) {
 			got.until(t, id, 1)
 		}

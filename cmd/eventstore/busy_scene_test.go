@@ -35,7 +35,7 @@ type busyScene struct {
 	db             *bbolt.DB          // has the read model
 }
 
-// The places to which others write.
+// The destinations to which others write.
 const (
 	toOtherStreams = "other streams"
 	toOwnCategory  = "own category"
@@ -152,12 +152,12 @@ func (s *busyScene) loseRow(stream string) {
 // storeInBubble lets transactions wait for a channel, because virtual time stands still while one waits for the mutex of bbolt.
 type storeInBubble struct {
 	*boltstore.Store
-	turn chan struct{} // has a value during a transaction
+	lock chan struct{} // has a value during a transaction
 }
 
 func (s storeInBubble) InTx(ctx context.Context, name string, do func(*bbolt.Tx, eventstore.Checkpoint) (eventstore.Checkpoint, error)) error {
-	s.turn <- struct{}{}
-	defer func() { <-s.turn }()
+	s.lock <- struct{}{}
+	defer func() { <-s.lock }()
 	return s.Store.InTx(ctx, name, do)
 }
 

@@ -61,11 +61,11 @@ func TestCallsEndOnAServerThatOthersAreUsing(t *testing.T) {
 			if row.needsIndex && version != "gRPC" {
 				continue
 			}
-			places := []string{toOtherStreams, toOwnCategory}
+			destinations := []string{toOtherStreams, toOwnCategory}
 			if row.usesTarget {
-				places = append(places, toTarget)
+				destinations = append(destinations, toTarget)
 			}
-			for _, writes := range places {
+			for _, writes := range destinations {
 				t.Run(row.name+"/"+version+"/"+writes, func(t *testing.T) {
 					synctest.Test(t, func(t *testing.T) {
 						s := newBusyScene(t, kind, writes)

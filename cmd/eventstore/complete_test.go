@@ -27,12 +27,12 @@ func TestCompletionDoesNotWaitForASilentServer(t *testing.T) {
 			require.NoError(t, err)
 			defer func() { require.NoError(t, silent.Close()) }()
 			request := program.Request{Command: new(kong.Node), Given: map[string]string{"connect": url}}
-			begun := time.Now()
+			startedAt := time.Now()
 			require.Empty(t, askServer(t.Context(), request, func(ctx context.Context, to *remote, r program.Request) ([]string, error) {
 				to.dial = network.Dial
 				return list(ctx, to, r)
 			}))
-			require.Equal(t, completionTimeout, time.Since(begun), url)
+			require.Equal(t, completionTimeout, time.Since(startedAt), url)
 		})
 	}
 }

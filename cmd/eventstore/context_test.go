@@ -47,9 +47,9 @@ func TestAServerThatCannotBeReachedIsOnlyAWarning(t *testing.T) {
 				c.dial = never
 			}
 			var stderr strings.Builder
-			begun := time.Now()
+			startedAt := time.Now()
 			require.NoError(t, checkLogin(t.Context(), stdio{err: &stderr}, &c.remote))
-			require.LessOrEqual(t, time.Since(begun), loginTimeout)
+			require.LessOrEqual(t, time.Since(startedAt), loginTimeout)
 			require.Regexp(t, `^Warning: could not check the credentials: .*127\.0\.0\.1.*\n$`, stderr.String())
 			require.NotRegexp(t, "--timeout|s3cret", stderr.String())
 

@@ -24,7 +24,7 @@ func init() {
 	// now NAME: set a variable to a time after all events so far, and before all later ones.
 	scriptCommands["now"] = func(s *script, _ string, args []string) {
 		tick := func() time.Time {
-			for begun := time.Now(); time.Since(begun) < 2*time.Millisecond; { // old servers report milliseconds
+			for startedAt := time.Now(); time.Since(startedAt) < 2*time.Millisecond; { // old servers report milliseconds
 				continue
 			}
 			return time.Now()

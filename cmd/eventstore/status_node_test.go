@@ -29,11 +29,11 @@ func TestStatusPrefersASeedThatKnowsALeader(t *testing.T) {
 				return nodes.Dial(ctx, network, addr)
 			}}
 			require.NoError(t, r.resolve("--connect", nodes.URL(), ""))
-			began := time.Now()
+			startedAt := time.Now()
 			node, err := r.respondingNode(t.Context())
 			require.NoError(t, err)
 			require.Equal(t, wantsCutOff, node.target.Addr == cutOff)
-			require.Less(t, time.Since(began), time.Second)
+			require.Less(t, time.Since(startedAt), time.Second)
 			_, err = r.leader(t.Context(), stdio{}) // as the web UI and the lists do
 			require.Equal(t, wantsCutOff, err != nil, err)
 		})

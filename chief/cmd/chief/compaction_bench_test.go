@@ -33,9 +33,10 @@ func (acceptAll) HandleReadSide(context.Context, *cospb.HandleReadSideRequest) (
 	return &cospb.HandleReadSideResponse{Successful: true}, nil
 }
 
-// BenchmarkFolder measures the file of chief serve --db with one read side, while 16 clients send commands to 100 entities. Each
-// event and each state has 8 KiB. It reports the largest size in each quarter of the commands, and the slowest command.
-func BenchmarkFolder(b *testing.B) {
+// BenchmarkDirectory measures the file of chief serve --db with one read side, while 16 clients send commands to 100
+// entities. Each event and each state has 8 KiB. It reports the largest size in each quarter of the commands, and the
+// slowest command.
+func BenchmarkDirectory(b *testing.B) {
 	for _, keep := range []string{"0", "10"} {
 		b.Run("CHIEF_KEEP_EVENTS="+keep, func(b *testing.B) {
 			dir := b.TempDir()

@@ -252,7 +252,7 @@ func TestUnknownSettingsOfAReadSide(t *testing.T) {
 	require.Regexp(t, `ignoring unknown read side settings.* file=\S+a.yaml read_side=a settings="\[timeuot labels\]"`, log)
 }
 
-// The messages name the place, the read side, the setting, the value and what is allowed.
+// The messages name the location, the read side, the setting, the value and what is allowed.
 func TestFilesOfReadSidesThatAreNotValid(t *testing.T) {
 	for name, c := range map[string]struct{ text, want string }{
 		"port":                  {"readSideId: a\nhost: h\nport: some-port\n", `a.yaml, line 1: read side "a": port must be a number from 1 to 65535, got "some-port"`},

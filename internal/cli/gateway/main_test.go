@@ -85,7 +85,7 @@ func (w *world) startGateway(cfg Config) {
 	l, err := w.network.Listen("tcp", gatewayAddr)
 	require.NoError(w, err)
 	ctx, cancel := context.WithCancel(w.Context())
-	ended := make(chan error, 1) // has room for the result
+	ended := make(chan error, 1) // has capacity for the result
 	go func() { ended <- g.Serve(ctx, l) }()
 	w.gateway, w.stop = g, sync.OnceFunc(func() {
 		cancel()

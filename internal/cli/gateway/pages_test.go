@@ -259,8 +259,8 @@ func (c *client) all(r allRead, from position) (page *pb.FilteredReadAllEventsCo
 	return page, start, next
 }
 
-// all compares a page. gRPC does not say where a record ends, so each side has its own positions for these places. They must
-// lead to the same events in both directions. all returns the next positions.
+// all compares a page. gRPC does not say where a record ends, so each side has its own positions for these boundaries.
+// They must lead to the same events in both directions. all returns the next positions.
 func (c *comparison) all(r allRead, from [2]position) (next [2]position, events int) {
 	c.Helper()
 	var start [2]position
@@ -274,14 +274,14 @@ func (c *comparison) all(r allRead, from [2]position) (next [2]position, events 
 		require.Equal(c, next[0], next[1])
 		return next, events
 	}
-	places := [][2]position{next}
+	positions := [][2]position{next}
 	if from[1] == endOfLog {
 		require.Positive(c, start[1][1])
-		places = append(places, start)
+		positions = append(positions, start)
 	} else {
 		require.Equal(c, from[1], start[1])
 	}
-	for _, at := range places {
+	for _, at := range positions {
 		for _, backward := range []bool{false, true} {
 			if inTransaction := at[0][1] != 0 && at[0][0] != at[0][1]; inTransaction && backward != r.backward {
 				continue // see "A position inside a transaction" in docs/programs/gateway.md

@@ -26,7 +26,7 @@ func TestTheStoredKeysOfPatternsAndStarts(t *testing.T) {
 	require.Equal(t, LogSettings{Filter: &Filter{Regexp: "^(?!a)", DotNet: true}, Lossy: true, BadStart: true}, l)
 }
 
-// logWorld has a log and one consumer of a group on $all. A filter picks the events with a type.
+// logWorld has a log and one consumer of a group on $all. A filter matches the events with a type.
 type logWorld struct {
 	log        []*store.Record
 	checkpoint store.Position
@@ -49,14 +49,16 @@ func (w *logWorld) restart() {
 	w.Connect(&Consumer{Window: 3, Receiver: w})
 }
 
-func (w *logWorld) picks(r *store.Record) bool { return w.Settings().Log.Filter == nil || r.Type != "" }
+func (w *logWorld) matches(r *store.Record) bool {
+	return w.Settings().Log.Filter == nil || r.Type != ""
+}
 
 func (w *logWorld) append(types ...string) {
 	for _, eventType := range types {
 		n := int64(len(w.log)) // three events share a commit position, as in a transaction
 		r := &store.Record{ID: idOf(n), Commit: n/3*3 + 3, Prepare: n, Type: eventType}
 		w.log = append(w.log, r)
-		w.LiveInLog(Event{Record: r}, w.picks(r))
+		w.LiveInLog(Event{Record: r}, w.matches(r))
 	}
 }
 
@@ -68,7 +70,7 @@ func (w *logWorld) page() {
 	p := LogPage{Next: w.LogFrom()}
 	rest := slices.DeleteFunc(slices.Clone(w.log), func(r *store.Record) bool { return r.Position().Before(p.Next) })
 	for _, r := range rest[:min(len(rest), 2)] {
-		if w.picks(r) {
+		if w.matches(r) {
 			p.Matched = append(p.Matched, Event{Record: r})
 		}
 		p.First, p.Next, p.Examined = rest[0].Position(), r.Position().Next(), p.Examined+1
@@ -115,7 +117,7 @@ func TestTheCheckpointOfASafeGroupOnAllPassesOnlyFinishedEvents(t *testing.T) {
 			"restart": func(*rapid.T) { w.restart() },
 			"": func(t *rapid.T) {
 				for _, r := range w.log {
-					require.True(t, !w.picks(r) || acked[r] || w.checkpoint.Before(r.Position()))
+					require.True(t, !w.matches(r) || acked[r] || w.checkpoint.Before(r.Position()))
 				}
 			},
 		})
@@ -134,7 +136,7 @@ func TestTheCheckpointOfASafeGroupOnAllPassesOnlyFinishedEvents(t *testing.T) {
 		w.Tick()
 		require.Equal(t, w.log[len(w.log)-1].Position(), w.checkpoint)
 		for _, r := range w.log {
-			require.Equal(t, w.picks(r), acked[r])
+			require.Equal(t, w.matches(r), acked[r])
 		}
 	})
 }

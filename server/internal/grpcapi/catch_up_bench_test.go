@@ -38,10 +38,10 @@ func BenchmarkCatchUp(b *testing.B) {
 		{"index for 99%", filter("$idx-ce-a"), events / 100 * 99},
 		{"index for 1%", filter("$idx-ce-ab"), events / 100},
 	}
-	for _, place := range []string{"memory", "disk"} {
-		b.Run(place, func(b *testing.B) {
+	for _, storage := range []string{"memory", "disk"} {
+		b.Run(storage, func(b *testing.B) {
 			cfg := server.Config{Dialect: server.Dialect261(), NoAuth: true}
-			if cfg.Dialect.TLS = false; place == "disk" {
+			if cfg.Dialect.TLS = false; storage == "disk" {
 				cfg.DB = filepath.Join(b.TempDir(), "db")
 			}
 			s, err := server.Start(cfg)

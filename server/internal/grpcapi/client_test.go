@@ -69,12 +69,12 @@ func (c *client) as(login, password string) *client {
 
 // openCall is a call in progress.
 type openCall struct {
-	t      *testing.T
-	cancel context.CancelFunc
-	body   *io.PipeWriter
-	begun  chan struct{} // closed when reply or err is set
-	reply  *http.Response
-	err    error
+	t       *testing.T
+	cancel  context.CancelFunc
+	body    *io.PipeWriter
+	started chan struct{} // closed when reply or err is set
+	reply   *http.Response
+	err     error
 }
 
 // open begins a call of a method such as event_store.client.streams.Streams/Read, and sends its first requests.
@@ -85,9 +85,9 @@ func (c *client) open(method string, requests ...proto.Message) *openCall {
 	r, err := http.NewRequestWithContext(ctx, http.MethodPost, c.url+"/"+method, body)
 	require.NoError(c.t, err)
 	r.Header = c.header
-	o := &openCall{t: c.t, cancel: cancel, body: sender, begun: make(chan struct{})}
+	o := &openCall{t: c.t, cancel: cancel, body: sender, started: make(chan struct{})}
 	go func() {
-		defer close(o.begun)
+		defer close(o.started)
 		o.reply, o.err = c.transport.RoundTrip(r) //nolint:bodyclose // end closes it
 	}()
 	c.t.Cleanup(o.end)
@@ -123,7 +123,7 @@ func (o *openCall) closeSend() { _ = o.body.Close() }
 // receive decodes the next reply into m, which may be nil. It returns false at the end of the call.
 func (o *openCall) receive(m proto.Message) bool {
 	o.t.Helper()
-	<-o.begun
+	<-o.started
 	require.NoError(o.t, o.err)
 	size, err := rpc.ReadHead(o.reply.Body, new([rpc.HeadSize]byte))
 	if err == io.EOF { //nolint:errorlint // a reader returns it as it is
@@ -164,7 +164,7 @@ func (o *openCall) status() ending {
 func (o *openCall) end() {
 	o.cancel()
 	_ = o.body.CloseWithError(context.Canceled)
-	if <-o.begun; o.reply != nil {
+	if <-o.started; o.reply != nil {
 		_ = o.reply.Body.Close()
 	}
 }

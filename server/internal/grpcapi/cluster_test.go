@@ -23,9 +23,9 @@ func TestKillDoesNotWaitForAChangeOfAUser(t *testing.T) {
 		require.NoError(t, cluster.Pause(leader))
 		nodes[1].open(usersService+"Create", userRequest("ann", "first"))
 		synctest.Wait()
-		began := time.Now()
+		startedAt := time.Now()
 		require.NoError(t, cluster.Kill((leader+1)%3))
-		require.Zero(t, time.Since(began))
+		require.Zero(t, time.Since(startedAt))
 	})
 }
 
@@ -49,9 +49,9 @@ func TestKillEndsTheCallsOfAPausedNode(t *testing.T) {
 		c.open(groupService+"Delete", g.request(&rpcpb.GroupDelete{}, `options{group:"g" %s}`, groupOnS))
 		synctest.Wait()
 		require.NoError(t, cluster.Pause(leader))
-		began := time.Now()
+		startedAt := time.Now()
 		require.NoError(t, cluster.Kill(leader))
-		require.Zero(t, time.Since(began))
+		require.Zero(t, time.Since(startedAt))
 	})
 }
 

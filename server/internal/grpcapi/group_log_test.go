@@ -60,7 +60,7 @@ func TestAGroupOnAllMovesItsCheckpointWithoutMatches(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		g := startGroupTest(t, server.Config{})
-		g.add("other", 3000, 0) // more than a group reads in one turn
+		g.add("other", 3000, 0) // more than a group reads with one budget
 		g.ok(g.change("Create", groupFromAll, ""))
 		synctest.Wait()
 		last := g.add("other", 1, 1)

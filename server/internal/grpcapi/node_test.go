@@ -194,12 +194,12 @@ func TestOperationsOfASingleNode(t *testing.T) {
 		c.expect(rpc.NotFound, operationsService+"StopScavenge", nil, namedRequest(reply.GetId()))
 
 		stats := c.open("event_store.client.monitoring.Monitoring/Stats", &rpcpb.NodeStatsRequest{PeriodMs: 2000})
-		began := time.Now()
+		startedAt := time.Now()
 		var values rpcpb.NodeStats
 		for range 3 {
 			require.True(t, stats.receive(&values))
 		}
-		require.Equal(t, 4*time.Second, time.Since(began))
+		require.Equal(t, 4*time.Second, time.Since(startedAt))
 		require.Contains(t, values.GetValues(), "es-checksum")
 
 		c.expect(rpc.OK, operationsService+"Shutdown", nil, &rpcpb.Empty{})

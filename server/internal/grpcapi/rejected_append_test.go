@@ -16,7 +16,7 @@ import (
 func (o *openCall) answered() bool {
 	synctest.Wait()
 	select {
-	case <-o.begun:
+	case <-o.started:
 		return true
 	default:
 		return false

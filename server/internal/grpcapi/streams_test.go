@@ -83,7 +83,7 @@ func TestGRPCHasTheRulesOf2310AndTheFormatsOfTheDialect(t *testing.T) {
 	})
 }
 
-func TestLinksNeedTheRightsOfTheDialect(t *testing.T) {
+func TestLinksNeedThePermissionsOfTheDialect(t *testing.T) {
 	t.Parallel()
 	for dialect, want := range map[server.Dialect]string{server.Dialect41(): "status=7", server.Dialect226(): "0@$secret"} {
 		withStreams(t, server.Config{Dialect: dialect}, func(_ *testing.T, c streamsClient) {

@@ -37,7 +37,7 @@ func TestMetadataDecideOnlyWhereASubscriptionBegins(t *testing.T) {
 
 func TestSubscriptionsGetEachEventOnceWhileOthersWrite(t *testing.T) {
 	t.Parallel()
-	const large = 4100 // the disk stores such an append in portions
+	const large = 4100 // the disk stores such an append in chunks
 	withStreams(t, server.Config{DB: filepath.Join(t.TempDir(), "db")}, func(t *testing.T, c streamsClient) {
 		tcp, ctx := c.overTCP(), t.Context()
 		event := eventstore.EventData{Type: "t"}
@@ -95,7 +95,7 @@ func TestSubscriptionToAllFromACheckpoint(t *testing.T) {
 	}
 }
 
-func TestSubscriptionEndsWithItsRight(t *testing.T) {
+func TestSubscriptionStopsWithoutItsPermission(t *testing.T) {
 	t.Parallel()
 	withStreams(t, server.Config{}, func(_ *testing.T, c streamsClient) {
 		s := streamsClient{c.as("", "")}.read(`stream{name{name:"a"} end{}} subscribe{}`).expect("confirmation caught_up")

@@ -36,9 +36,9 @@ func TestPromoteInAnyState(t *testing.T) {
 				proposed = append(proposed, b.do(random.IntN(9), random.IntN(size))...)
 				b.run(time.Duration([]int{0, 1, 3, 50, 500, 3000, 12000}[random.IntN(7)]) * time.Millisecond)
 			}
-			id, began, published := random.IntN(size), b.now, len(b.world.publishedUncommitted)
+			id, startedAt, published := random.IntN(size), b.now, len(b.world.publishedUncommitted)
 			for b.canLead(id) && !b.world.Promote(id) {
-				require.Less(t, b.now.Sub(began), 8*time.Second, "seed %d", seed)
+				require.Less(t, b.now.Sub(startedAt), 8*time.Second, "seed %d", seed)
 				for other := range size {
 					if !b.world.Status(other).Resigning {
 						proposed = append(proposed, b.propose(other))
@@ -56,7 +56,7 @@ func TestPromoteInAnyState(t *testing.T) {
 				require.True(t, b.world.Leads(id), "seed %d: it stays the leader", seed)
 			}
 		}
-		b.settle(slices.DeleteFunc(proposed, func(e *Entry) bool { return e == nil }))
+		b.recoverAndCheck(slices.DeleteFunc(proposed, func(e *Entry) bool { return e == nil }))
 	}
 }
 

@@ -147,7 +147,7 @@ func TestEntriesOfAnEarlierEpochAreNotCommittedAlone(t *testing.T) {
 		b.until(func() bool { n := b.world.nodes[3]; return n.leads && n.epoch.Ballot > b.last(0).Leader.Ballot })
 		b.run(time.Second)
 		require.NotContains(t, b.history, x)
-		b.settle(nil)
+		b.recoverAndCheck(nil)
 	}
 }
 
@@ -197,6 +197,6 @@ func TestAReplicaThatMissesAnElection(t *testing.T) {
 		b.run(10 * time.Second)
 		require.NotEqual(t, old, b.leader())
 		require.Equal(t, b.leader(), b.world.Status(deaf).Leader, "seed %d", seed)
-		b.settle(nil)
+		b.recoverAndCheck(nil)
 	}
 }

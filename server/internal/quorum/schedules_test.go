@@ -38,8 +38,8 @@ func (b *bench) do(what, id int) (proposed []*Entry) {
 	return proposed
 }
 
-// settle repairs everything. It checks that all nodes then agree and that no committed entry is lost.
-func (b *bench) settle(proposed []*Entry) {
+// recoverAndCheck repairs everything. It checks that all nodes then agree and that no committed entry is lost.
+func (b *bench) recoverAndCheck(proposed []*Entry) {
 	called := append([]*Entry{}, b.history...)
 	b.slow = nil
 	b.world.Heal()
@@ -82,7 +82,7 @@ func TestCommittedEntriesSurviveFaults(t *testing.T) {
 			proposed = append(proposed, b.do(rapid.IntRange(0, 9).Draw(t, "what"), node.Draw(t, "node"))...)
 			b.run(time.Duration(rapid.SampledFrom([]int{1, 3, 50, 500, 3000, 12000}).Draw(t, "ms")) * time.Millisecond)
 		}
-		b.settle(proposed)
+		b.recoverAndCheck(proposed)
 	})
 }
 
@@ -135,7 +135,7 @@ func TestElectionsInARow(t *testing.T) {
 				}
 			}
 		}
-		b.settle(proposed)
+		b.recoverAndCheck(proposed)
 		if t.Failed() {
 			t.Fatalf("seed %d", seed)
 		}

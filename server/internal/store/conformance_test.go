@@ -47,7 +47,7 @@ func Conformance(t *testing.T, commits int, open func(testing.TB) store.Store) {
 		"a reader sees one moment":        testSnapshot,
 		"a tombstone ends a stream":       testTombstone,
 		"metastreams belong to a stream":  testMetastream,
-		"a void record is in no stream":   testVoid,
+		"a void record is in no stream":   testEmptyCommit,
 		"records come in order":           testOrder,
 		"a transaction shares a commit":   testTransaction,
 		"what is pending commits nothing": testPending,
@@ -269,7 +269,7 @@ func testMetastream(t *testing.T, l *log) {
 	require.Equal(t, store.Head{Last: 0, Meta: 1}, l.head("a", store.Staged))
 }
 
-func testVoid(t *testing.T, l *log) {
+func testEmptyCommit(t *testing.T, l *log) {
 	t.Helper()
 	l.stage("a", 0)
 	require.NoError(t, l.Stage(125, store.Record{Kind: store.EmptyCommit, Commit: 110, Prepare: 110}))
@@ -326,7 +326,7 @@ func testTransaction(t *testing.T, l *log) {
 	require.Equal(t, all, l.forward(0, at))
 	require.Equal(t, reversed(all), l.backward(math.MaxInt64, at))
 	require.Equal(t, all[:5], l.forward(0, 149))
-	for place, first := range map[store.Position]int{
+	for position, first := range map[store.Position]int{
 		{Commit: 149, Prepare: 999}: 5,
 		{Commit: 150, Prepare: 0}:   5,
 		{Commit: 150, Prepare: 120}: 5,
@@ -336,8 +336,8 @@ func testTransaction(t *testing.T, l *log) {
 		{Commit: 150, Prepare: 150}: 7,
 		{Commit: 151, Prepare: 0}:   7,
 	} {
-		require.Equal(t, all[first:], l.from(place, at), place)
-		require.Equal(t, reversed(all[:first]), l.before(place, at), place)
+		require.Equal(t, all[first:], l.from(position, at), position)
+		require.Equal(t, reversed(all[:first]), l.before(position, at), position)
 	}
 	require.Equal(t, []string{"0@b", "1@b"}, l.events("b", 0, 9, at))
 	require.Empty(t, l.events("b", 0, 9, 149))
@@ -586,16 +586,16 @@ func TestIDsRememberTheFirstUse(t *testing.T) {
 	ids := store.NewIDs(store.IDsLimit)
 	ids.Add(id("a", 0), store.EventRef{Stream: "a", Number: 0})
 	ids.Add(id("a", 0), store.EventRef{Stream: "b", Number: 7})
-	place, known := ids.Find(id("a", 0))
+	ref, known := ids.Find(id("a", 0))
 	require.True(t, known)
-	require.Equal(t, store.EventRef{Stream: "a", Number: 0}, place)
+	require.Equal(t, store.EventRef{Stream: "a", Number: 0}, ref)
 	_, known = ids.Find(id("a", 1))
 	require.False(t, known)
 }
 
 func TestIDsForgetTheOldest(t *testing.T) {
 	t.Parallel()
-	ids := store.NewIDs(30 * 10) // room for ten ids of a stream with a name of one character
+	ids := store.NewIDs(30 * 10) // capacity for ten ids of a stream with a name of one character
 	for n := range int64(1000) {
 		ids.Add(id("a", n), store.EventRef{Stream: "a", Number: n})
 		require.Equal(t, min(int(n)+1, 10), ids.Len())

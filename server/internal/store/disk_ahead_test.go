@@ -29,8 +29,8 @@ func newAheadRun(t *testing.T, dir string) *aheadRun {
 	return &aheadRun{t: t, disk: openDisk(t, dir), memory: store.NewMemory(100), stream: "large"}
 }
 
-// portion writes the next n events. They have so many bytes that a portion has several blocks.
-func (a *aheadRun) portion(n int) {
+// writeChunk writes the next n events. They have so many bytes that a chunk has several blocks.
+func (a *aheadRun) writeChunk(n int) {
 	a.t.Helper()
 	if len(a.all) == 0 {
 		a.end = a.disk.AheadFrom()
@@ -87,7 +87,7 @@ func TestEventsWrittenAheadAppearTogether(t *testing.T) {
 	for range 3 {
 		a.other()
 		for range 3 {
-			a.portion(10)
+			a.writeChunk(10)
 			a.same()
 			a.other()
 			a.same()
@@ -132,17 +132,17 @@ func TestEventsWrittenAheadCanBeDropped(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			dir := t.TempDir()
 			a := newAheadRun(t, dir)
-			a.portion(20)
+			a.writeChunk(20)
 			a.finish()
-			a.portion(20)
+			a.writeChunk(20)
 			a.other()
-			a.portion(testenv.ByLane(100, 13_000)) // in the full lane, more blocks than one step removes
+			a.writeChunk(testenv.ByLane(100, 13_000)) // in the full lane, more blocks than one step removes
 			a.other()
 			end(a, dir)
 			a.all = nil
 			a.other()
 			a.same()
-			a.portion(30)
+			a.writeChunk(30)
 			a.other()
 			a.same()
 			a.finish()

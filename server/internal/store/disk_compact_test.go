@@ -253,10 +253,10 @@ func TestCompactDuringALargeAppend(t *testing.T) {
 	t.Parallel()
 	a := newAheadRun(t, t.TempDir())
 	a.other()
-	a.portion(1500)
+	a.writeChunk(1500)
 	require.NoError(t, a.disk.Compact(nil))
 	a.other()
-	a.portion(3)
+	a.writeChunk(3)
 	a.finish()
 	at := a.disk.Tip().Commit
 	require.Equal(t, everything(t, a.memory, at, a.stream), everything(t, a.disk, at, a.stream))

@@ -87,10 +87,10 @@ func TestAFileThatIsEmptiedInUseBlocksNobody(t *testing.T) {
 	found, err := d.Scavenge(func(r *store.Record) (bool, error) { return r.Number == 0, nil })
 	require.NoError(t, err)
 
-	w := &slowWriter{began: make(chan struct{}), release: make(chan struct{})}
+	w := &slowWriter{started: make(chan struct{}), release: make(chan struct{})}
 	backedUp, committed := make(chan error, 1), make(chan error, 1)
 	go func() { backedUp <- d.Backup(func(int64) io.Writer { return w }) }()
-	<-w.began
+	<-w.started
 	committing := make(chan struct{})
 	d.Committing(func(func() error) error {
 		close(committing)
@@ -185,12 +185,12 @@ func TestTheLastCommitIsConfirmedBeforeTheNext(t *testing.T) {
 // slowWriter takes the first bytes, and the others when it is released.
 type slowWriter struct {
 	bytes.Buffer
-	began, release chan struct{}
+	started, release chan struct{}
 }
 
 func (w *slowWriter) Write(b []byte) (int, error) {
 	if w.Len() == 0 {
-		close(w.began)
+		close(w.started)
 		<-w.release
 	}
 	return w.Buffer.Write(b)
@@ -206,12 +206,12 @@ func TestASlowBackupDelaysNobody(t *testing.T) {
 	l := &log{t: t, Store: d, end: 100}
 	l.fill("a", 0, 500)
 	want := everything(t, d, d.Tip().Commit, "a", "b")
-	w := &slowWriter{began: make(chan struct{}), release: make(chan struct{})}
+	w := &slowWriter{started: make(chan struct{}), release: make(chan struct{})}
 	size, done := int64(0), make(chan error, 1)
 	go func() {
 		done <- d.Backup(func(n int64) io.Writer { size = n; return w })
 	}()
-	<-w.began
+	<-w.started
 	wrote := make(chan struct{})
 	go func() {
 		defer close(wrote)

@@ -17,21 +17,21 @@ import (
 type knownIDs struct {
 	limit, size int
 	order       []uuid.UUID
-	places      map[uuid.UUID]store.EventRef
+	refs        map[uuid.UUID]store.EventRef
 }
 
 func (m *knownIDs) add(id uuid.UUID, p store.EventRef) {
-	if _, known := m.places[id]; known {
+	if _, known := m.refs[id]; known {
 		return
 	}
-	m.places[id] = p
+	m.refs[id] = p
 	m.order = append(m.order, id)
 	m.size += 28 + 2*len(p.Stream)
 	for m.size > m.limit {
 		oldest := m.order[0]
-		m.size -= 28 + 2*len(m.places[oldest].Stream)
+		m.size -= 28 + 2*len(m.refs[oldest].Stream)
 		m.order = m.order[1:]
-		delete(m.places, oldest)
+		delete(m.refs, oldest)
 	}
 }
 
@@ -43,7 +43,7 @@ func TestIDsFollowTheirModel(t *testing.T) {
 		r := rand.New(rand.NewPCG(seed, seed))
 		limit := 1 << (8 + r.IntN(10))
 		ids := store.NewIDs(limit)
-		model := knownIDs{limit: limit, places: make(map[uuid.UUID]store.EventRef)}
+		model := knownIDs{limit: limit, refs: make(map[uuid.UUID]store.EventRef)}
 		universe := 1 + r.IntN(2*limit/30)
 		for n := range 5000 {
 			id := uuid.UUID{0: byte(r.IntN(universe)), 1: byte(r.IntN(universe) >> 8), 15: 1}
@@ -53,15 +53,15 @@ func TestIDsFollowTheirModel(t *testing.T) {
 			}
 			ids.Add(id, p)
 			model.add(id, p)
-			require.Equal(t, len(model.places), ids.Len(), "seed %d, id %d", seed, n)
+			require.Equal(t, len(model.refs), ids.Len(), "seed %d, id %d", seed, n)
 			for _, id := range []uuid.UUID{id, {0: byte(r.IntN(universe)), 1: byte(r.IntN(universe) >> 8), 15: 1}} {
-				want, wantKnown := model.places[id]
+				want, wantKnown := model.refs[id]
 				got, known := ids.Find(id)
 				require.Equal(t, wantKnown, known, "seed %d, id %d", seed, n)
 				require.Equal(t, want, got, "seed %d, id %d", seed, n)
 			}
 		}
-		for id, want := range model.places {
+		for id, want := range model.refs {
 			got, known := ids.Find(id)
 			require.True(t, known)
 			require.Equal(t, want, got)

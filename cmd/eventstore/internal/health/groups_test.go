@@ -106,9 +106,9 @@ func TestALaterCheckDoesNotWait(t *testing.T) {
 		time.Sleep(2 * time.Minute)
 		var c health.Checker
 		for _, want := range []time.Duration{2500 * time.Millisecond, 0} {
-			began := time.Now()
+			startedAt := time.Now()
 			require.Equal(t, "stalled!", verdicts(check(t, &c, s), health.Group)["g"])
-			require.Equal(t, want, time.Since(began))
+			require.Equal(t, want, time.Since(startedAt))
 		}
 	})
 }

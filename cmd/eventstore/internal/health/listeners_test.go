@@ -58,7 +58,7 @@ func TestWorkingListenersAreNoProblem(t *testing.T) {
 	})
 }
 
-// A listener that was busy when it renewed its lease was judged by the age of events that it had left out.
+// A listener that was busy when it renewed its lease was classified by the age of events that it had left out.
 func TestEventsThatPickLeftOutAreNotWaiting(t *testing.T) {
 	overBoth(t, func(t *testing.T, s *incidents.Scene) {
 		s.Append("order-1", 100)

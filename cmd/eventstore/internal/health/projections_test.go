@@ -78,7 +78,7 @@ func TestProjectionsOfRealServers(t *testing.T) {
 		write("order-1", "paid", "not JSON")
 		write("$other", "paid", "{}")
 		time.Sleep(time.Hour)
-		began := time.Now()
+		startedAt := time.Now()
 		cases := []struct {
 			name, status, position string
 			progress               float64
@@ -107,7 +107,7 @@ func TestProjectionsOfRealServers(t *testing.T) {
 			for _, c := range cases {
 				p := admin.Projection{Name: c.name, Status: c.status, Position: c.position, Progress: c.progress, StateReason: "x is not defined\n at line 1"}
 				if c.name == "rebuilds" {
-					p.Events = time.Since(began).Milliseconds()
+					p.Events = time.Since(startedAt).Milliseconds()
 				}
 				list = append(list, p)
 			}
@@ -134,10 +134,10 @@ func TestASingleNodeWithoutGossip(t *testing.T) {
 		server := serverOf(s.Client, oldSingleNode(t, func() []admin.Projection { return nil }))
 		var c health.Checker
 		for _, want := range []time.Duration{time.Second, 0} {
-			began := time.Now()
+			startedAt := time.Now()
 			r, err := c.Check(t.Context(), server)
 			require.NoError(t, err)
-			require.Equal(t, want, time.Since(began))
+			require.Equal(t, want, time.Since(startedAt))
 			require.Equal(t, map[string]string{"127.0.0.1:2113": "ok"}, verdicts(r, health.Node))
 			require.Empty(t, r.Notes)
 		}
@@ -167,10 +167,10 @@ func TestAServerThatHangs(t *testing.T) {
 	inBubble(t, incidents.Options{}, func(t *testing.T, s *incidents.Scene) {
 		s.Server.Pause()
 		defer s.Server.Resume()
-		server, began := serverOf(s.Client, fakeAPI(t, func(string) any { return nil })), time.Now()
+		server, startedAt := serverOf(s.Client, fakeAPI(t, func(string) any { return nil })), time.Now()
 		r, err := new(health.Checker).Check(t.Context(), server)
 		require.NoError(t, err)
-		require.LessOrEqual(t, time.Since(began), 15*time.Second)
+		require.LessOrEqual(t, time.Since(startedAt), 15*time.Second)
 		require.True(t, r.Incomplete)
 		require.Equal(t, 4, strings.Count(strings.Join(r.Notes, ""), "were not checked"), r.Notes)
 

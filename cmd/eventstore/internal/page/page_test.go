@@ -177,7 +177,7 @@ func TestOtherSitesAreRejected(t *testing.T) {
 }
 
 // Each request uses only the credentials of its session.
-func TestEachRequestHasTheRightsOfItsUser(t *testing.T) {
+func TestEachRequestHasThePermissionsOfItsUser(t *testing.T) {
 	overBoth(t, func(t *testing.T, v *visitor) {
 		v.write("secret", eventstore.JSONEvent("t", 1))
 		v.write("open", eventstore.JSONEvent("t", 1))
@@ -201,7 +201,7 @@ func TestEachRequestHasTheRightsOfItsUser(t *testing.T) {
 	})
 }
 
-func TestWithoutRightsNobodySignsIn(t *testing.T) {
+func TestWithoutPermissionsNobodySignsIn(t *testing.T) {
 	v := newVisitor(t, server.Config{NoAuth: true}, true)
 	v.write("a", eventstore.JSONEvent("t", 1))
 	require.Contains(t, v.call("GET streams").Streams, eventRef{"a", 0})

@@ -175,13 +175,13 @@ func TestTheStopReadsOnlyAroundTheCheckpoints(t *testing.T) {
 			from.Must(from.Append(t.Context(), oneOf(i%4), eventstore.Any, batch))
 		}
 		all, grpc := from.checkpoints(eventstore.AllStreams, eventstore.Start), from.overGRPC()
-		places := map[string]int{"early": 700, "middle": events / 2, "late": events - 100}
-		for name := range places {
+		offsets := map[string]int{"early": 700, "middle": events / 2, "late": events - 100}
+		for name := range offsets {
 			grpc.createGroup(eventstore.AllStreams, name, eventstore.Start)
 		}
 		var read atomic.Int64
 		following(t, job(to, from), func(int) bool {
-			for name, i := range places {
+			for name, i := range offsets {
 				from.storeCheckpoint(eventstore.AllStreams, name, all[i])
 			}
 			from.Server.Intercept(func(f *eventstoretest.Frame) eventstoretest.Fault {
@@ -191,7 +191,7 @@ func TestTheStopReadsOnlyAroundTheCheckpoints(t *testing.T) {
 			return false
 		})
 		require.Less(t, read.Load(), int64(events/4))
-		for name, i := range places {
+		for name, i := range offsets {
 			next, err := from.ReadPage(t.Context(), eventstore.AllStreams, all[i], 1)
 			require.NoError(t, err)
 			start, err := to.ReadPage(t.Context(), eventstore.AllStreams, to.group(eventstore.AllStreams, name).From, 1)

@@ -263,12 +263,12 @@ func TestFollowingEndsIfAProjectionNeverWrites(t *testing.T) {
 		from.Add("a-1")
 		synctest.Wait()
 		from.createGroup("$ce-a", "g", eventstore.End)
-		j, began := job(to, from), time.Now()
+		j, startedAt := job(to, from), time.Now()
 		j.Stop, j.OnRound = make(chan struct{}), func(bool) { t.Error("the copy must not catch up") }
 		j.OnPlan = func(r streamcopy.Report) { require.Contains(t, strings.Join(r.Notes, "\n"), "depend on a projection") }
 		r, err := transfer.Run(t.Context(), j)
 		require.ErrorIs(t, err, streamcopy.ErrIncomplete)
 		require.ErrorContains(t, errors.Join(r.Errors...), "let the target's projections catch up")
-		require.Less(t, time.Since(began), time.Minute)
+		require.Less(t, time.Since(startedAt), time.Minute)
 	})
 }

@@ -16,7 +16,7 @@ import (
 	"github.com/goeventstore/eventstore/messages"
 )
 
-// The copy places a group by its own means. What it has placed must pass.
+// The copy computes a group's position by its own means. That position must pass.
 func TestGroupsThatACopyHasPlaced(t *testing.T) {
 	stopped := make(chan struct{})
 	close(stopped)

@@ -222,10 +222,10 @@ func TestAProjectionThatLagsIsAwaited(t *testing.T) {
 		p.from.add("a-1/3")
 		late := time.AfterFunc(5*time.Second, func() { p.to.add("a-9/0") })
 		defer late.Stop()
-		began := time.Now()
+		startedAt := time.Now()
 		r, _ := p.after(v, true)
 		require.Equal(t, []string{`stream "a-1": the target is missing events 3 to 3`}, r.Problems)
-		require.WithinRange(t, time.Now(), began.Add(5*time.Second), began.Add(6*time.Second))
+		require.WithinRange(t, time.Now(), startedAt.Add(5*time.Second), startedAt.Add(6*time.Second))
 	})
 }
 
