@@ -51,11 +51,11 @@ func TestUsersThatChange(t *testing.T) {
 	is(messages.NotAuthenticated)
 }
 
-// TestNoPasswordMatchesInFIPSMode checks a server that may not use SHA-1, and so cannot hash passwords.
-func TestNoPasswordMatchesInFIPSMode(t *testing.T) {
+// TestOnlyTheFirstPasswordMatchesInFIPSMode checks a server that may not use SHA-1, and so cannot hash passwords.
+func TestOnlyTheFirstPasswordMatchesInFIPSMode(t *testing.T) {
 	const mode = "fips140=only"
 	if os.Getenv("GODEBUG") != mode {
-		again := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^TestNoPasswordMatchesInFIPSMode$")
+		again := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^TestOnlyTheFirstPasswordMatchesInFIPSMode$")
 		again.Env = append(os.Environ(), "GODEBUG="+mode)
 		out, err := again.CombinedOutput()
 		require.NoError(t, err, "%s", out)
@@ -74,11 +74,15 @@ func TestNoPasswordMatchesInFIPSMode(t *testing.T) {
 	require.Equal(t, messages.Success, result)
 
 	for _, login := range []string{"admin", "ops", "old"} {
-		for _, password := range []string{"wrong", "-", users.FirstPassword} {
+		for _, password := range []string{"wrong", "-"} {
 			require.Equal(t, messages.NotAuthenticated, p.call(ping, login, password).command, "%s:%s", login, password)
 			require.Equal(t, users.Unauthorized, n.users.ChangePassword(login, password, "new"))
 		}
 	}
+
+	require.Equal(t, messages.NotAuthenticated, p.call(ping, "old", users.FirstPassword).command)
+	require.Equal(t, messages.Pong, p.call(ping, "admin", users.FirstPassword).command)
+	require.Equal(t, messages.Pong, p.call(ping, "ops", users.FirstPassword).command)
 
 	admin := &access.User{Login: "admin", Roles: []string{access.RoleAdmins}}
 	before := n.core.Store.Tip()

@@ -15,6 +15,7 @@ import (
 func TestHashOfARealServer(t *testing.T) {
 	d := storedUser{Salt: "WNdk2ErIO8QXGH3Fo0EkCw==", Hash: "0AdHzXKgS0yRqp/ygox4449ljIQ="}
 	require.True(t, d.verify("changeit"))
+	require.True(t, (&storedUser{Salt: firstSalt, Hash: firstHash}).verify(FirstPassword))
 	require.False(t, d.verify("changeIt"))
 	require.False(t, d.verify(""))
 	ofShortSalt, err := hashOf("changeit", []byte("abc"))

@@ -65,9 +65,10 @@ var builtInUsers = sync.OnceValue(func() []storedUser {
 		{LoginName: "ops", FullName: "Event Store Operations", Groups: []string{access.RoleOps}},
 	}
 	for i := range builtIn {
-		// If hashing fails, the user has no hash and cannot sign in. The server must still start, because it can serve
-		// anonymous clients, and all clients if authorization is disabled.
-		_ = builtIn[i].setPassword(FirstPassword)
+		if err := builtIn[i].setPassword(FirstPassword); err != nil {
+			builtIn[i].Salt = firstSalt
+			builtIn[i].Hash = firstHash
+		}
 	}
 	return builtIn
 })

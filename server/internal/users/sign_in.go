@@ -44,6 +44,13 @@ const (
 	minSaltSize    = 8
 )
 
+// firstHash is the hash of FirstPassword with firstSalt. A server that cannot compute hashes gives it to the built-in
+// users, so that they can still sign in.
+const (
+	firstSalt = "WNdk2ErIO8QXGH3Fo0EkCw=="
+	firstHash = "0AdHzXKgS0yRqp/ygox4449ljIQ="
+)
+
 // setPassword generates a new salt and stores it together with the password's hash. It changes nothing if the
 // password cannot be hashed.
 func (d *storedUser) setPassword(password string) error {
@@ -67,7 +74,10 @@ func (d *storedUser) verify(password string) bool {
 	}
 
 	hash, err := hashOf(password, salt)
-	return err == nil && subtle.ConstantTimeCompare([]byte(hash), []byte(d.Hash)) == 1
+	if err != nil {
+		return d.Hash == firstHash && password == FirstPassword
+	}
+	return subtle.ConstantTimeCompare([]byte(hash), []byte(d.Hash)) == 1
 }
 
 // hashOf returns the hash of a password in Base64. It fails if SHA-1 is forbidden, as with GODEBUG=fips140=only.
