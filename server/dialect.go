@@ -179,8 +179,8 @@ func DialectNames() []string {
 // ParseDialect returns the preset that is closest to a version of the real server. It accepts the names from
 // [DialectNames] and any other version, such as "22.10", "v24.10.4", "5.0.11.0" or "23.10.1-bookworm-slim".
 //
-// For 24.10 and its releases from 24.10.4 on, the result differs from [Dialect2310] in that metadata and types count
-// toward the size of an append.
+// For the exact name "24.10" and for versions from 24.10.4 on, the result differs from [Dialect2310] in that metadata
+// and types count toward the size of an append. Other spellings without a patch number, such as "v24.10", mean 24.10.0.
 //
 // To emulate the multi-stream appends of 25.1 to 26.0.2, set Dialect.NoAppendRecords yourself, because asking for one
 // of those versions does not set it.

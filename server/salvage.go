@@ -15,7 +15,7 @@ type Salvaged struct {
 
 // MissingRange is a range of consecutive events of a stream that could not be recovered.
 type MissingRange struct {
-	Stream      string
+	Stream      string // a name of over 255 bytes is shortened, and ends in "..."
 	First, Last int64
 }
 
