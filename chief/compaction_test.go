@@ -1,6 +1,9 @@
 package chief_test
 
 import (
+	"log/slog"
+	"strings"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -12,6 +15,8 @@ import (
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/chief"
 	"github.com/goeventstore/eventstore/eventstoretest"
+	"github.com/goeventstore/eventstore/internal/testkit/locked"
+	"github.com/goeventstore/eventstore/messages"
 )
 
 // compactionTime is enough for a round of compaction. Package readside has the tests with read sides.
@@ -158,4 +163,51 @@ func TestTheProgressOfCompaction(t *testing.T) {
 		require.NoError(t, err)
 		require.Equal(t, int64(1), last.Event.Number)
 	})
+}
+
+// A truncation that was resent after a reconnect must be undone. If that fails for one entity, the log names it, and
+// the truncations of the others are still undone.
+func TestATruncationThatCannotBeUndoneIsLogged(t *testing.T) {
+	for name, failing := range map[string]int{"the resent truncation fails": 2, "the undo fails": 3} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				srv := run(t, eventstoretest.InMemory())
+				var log locked.Text
+				es := srv.Client(t, eventstore.WithLogger(slog.New(slog.NewTextHandler(&log, nil))))
+				n := start(t, es, chief.Config{})
+				n.ok("ann", "1 1 1")
+				n.ok("bob", "1 1 1")
+
+				var mu sync.Mutex
+				writes := make(map[string]int)
+				srv.Intercept(func(f *eventstoretest.Frame) eventstoretest.Fault {
+					var w messages.Append
+					if f.Command != messages.WriteEvents || w.Decode(f.Body, nil) != nil || !strings.HasPrefix(w.Stream, "$$bank-") {
+						return eventstoretest.Pass
+					}
+
+					mu.Lock()
+					defer mu.Unlock()
+					writes[w.Stream]++
+					switch {
+					case len(writes) == 1:
+						return eventstoretest.Drop // until both truncations are in flight
+					case writes[w.Stream] == 1:
+						return eventstoretest.Cut
+					case w.Stream == "$$bank-ann" && writes[w.Stream] == failing:
+						return eventstoretest.Answer(messages.BadRequest, nil)
+					case w.Stream == "$$bank-bob" && writes[w.Stream] == 3:
+						return eventstoretest.NotReady() // delays this undo until the other write has failed
+					}
+					return eventstoretest.Pass
+				})
+				start(t, es, chief.Config{KeepEvents: 1, CompactExisting: true})
+				time.Sleep(compactionTime + 2*time.Second)
+
+				require.Contains(t, log.String(), `check its $tb" stream=bank-ann truncate_before=2 previous=0`)
+				require.NotContains(t, log.String(), "stream=bank-bob")
+				require.Len(t, storedEvents(t, es, "bank-bob"), 3)
+			})
+		})
+	}
 }

@@ -39,8 +39,8 @@ func (c *Compactor) truncateAll(ctx context.Context, handled map[string]int64) e
 		}
 		writes.Go(func() {
 			defer func() { <-slots }()
-			// A reconnect must not cancel the other goroutines, because they may need to undo their writes.
-			if err := c.truncate(ctx, stream, number); err != nil && !errors.Is(err, errOutdated) {
+			// An error after a reconnect must not cancel the other goroutines, because they may need to undo their writes.
+			if err := c.truncate(ctx, stream, number); err != nil && c.checkConnection() == nil {
 				cancel(err)
 			}
 		})
@@ -71,13 +71,7 @@ func (c *Compactor) truncate(ctx context.Context, stream string, handled int64) 
 			break
 		}
 
-		written, err := c.client.SetMetadata(ctx, stream, before.Version, after, leader)
-		if err == nil && c.checkConnection() != nil {
-			// Undo the truncation after a reconnect. The client may have resent it to a server that was restored from a
-			// backup. There, the stream can be shorter, and truncating it could hide the entity's current state.
-			after.TruncateBefore = before.TruncateBefore
-			_, err = c.client.SetMetadata(ctx, stream, written.Last, after, leader)
-		}
+		err = c.replaceMetadata(ctx, stream, before, after)
 		if err == nil && before.MaxCount > 0 {
 			c.replaced.Add(1)
 		}
@@ -90,6 +84,30 @@ func (c *Compactor) truncate(ctx context.Context, stream string, handled int64) 
 		}
 	}
 	return c.checkConnection()
+}
+
+// replaceMetadata writes a stream's new metadata, and undoes the truncation if the client has reconnected meanwhile.
+// The client may have resent the write to a server that was restored from a backup. There, the stream can be shorter,
+// and truncating it could hide the entity's current state.
+func (c *Compactor) replaceMetadata(ctx context.Context, stream string, before, after eventstore.StreamMetadata) error {
+	written, err := c.client.SetMetadata(ctx, stream, before.Version, after, leader)
+	isRefused := errors.Is(err, eventstore.ErrWrongExpectedVersion) || errors.Is(err, eventstore.ErrStreamDeleted)
+	if isRefused || after.TruncateBefore == before.TruncateBefore || c.checkConnection() == nil {
+		return err
+	}
+
+	if err == nil {
+		undone := after
+		undone.TruncateBefore = before.TruncateBefore
+		_, err = c.client.SetMetadata(ctx, stream, written.Last, undone, leader)
+	}
+	if err != nil {
+		// Either write may have been applied despite its error. No later round lowers $tb, so only an operator can.
+		c.log().LogAttrs(ctx, slog.LevelWarn, "compaction could not undo a truncation after a reconnect; if the stream was restored from a backup, check its $tb",
+			slog.String("stream", stream), slog.Int64("truncate_before", after.TruncateBefore),
+			slog.Int64("previous", before.TruncateBefore), slog.Any("err", err))
+	}
+	return err
 }
 
 // compacted computes a stream's new metadata, given that all read sides have reached event number handled.
