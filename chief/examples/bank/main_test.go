@@ -3,6 +3,7 @@ package main
 import (
 	"bufio"
 	"bytes"
+	"math"
 	"strings"
 	"testing"
 	"time"
@@ -102,6 +103,7 @@ func TestRules(t *testing.T) {
 			{command: &bankpb.CreditAccount{Amount: 7}, change: 7},
 			{command: &bankpb.CreditAccount{}},
 			{command: &bankpb.CreditAccount{Amount: -1}, err: wrong("amount", "the amount must not be negative")},
+			{command: &bankpb.CreditAccount{Amount: math.MaxInt64}, err: wrong("amount", "the balance would be too large")},
 			{command: &bankpb.DebitAccount{Amount: 5_000_000_008}, err: wrong("amount", "insufficient funds")},
 			{command: &bankpb.DebitAccount{Amount: -1}, err: wrong("amount", "the amount must not be negative")},
 			{command: &bankpb.DebitAccount{Amount: 5_000_000_007}, change: -5_000_000_007},

@@ -32,6 +32,7 @@ const commands = {
   CreditAccount({ amount }, account, revision) {
     if (revision === 0) throw refusal(grpc.status.NOT_FOUND, 'account not found');
     if (amount < 0) throw invalid('amount', 'the amount must not be negative');
+    if (account.accountBalance + amount >= 2 ** 63) throw invalid('amount', 'the balance would be too large');
     return amount === 0 ? [] : [{ '@type': prefix + 'AccountCredited', amount }];
   },
   DebitAccount({ amount }, account, revision) {

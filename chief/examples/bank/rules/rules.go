@@ -3,6 +3,7 @@ package rules
 
 import (
 	"context"
+	"math"
 
 	"google.golang.org/genproto/googleapis/rpc/errdetails"
 	"google.golang.org/grpc/codes"
@@ -37,6 +38,8 @@ func handleCommand(_ context.Context, command proto.Message, account *bankpb.Ban
 			return nil, status.Error(codes.NotFound, "account not found")
 		case c.GetAmount() < 0:
 			return nil, invalid("amount", "the amount must not be negative")
+		case c.GetAmount() > math.MaxInt64-account.GetAccountBalance():
+			return nil, invalid("amount", "the balance would be too large")
 		case c.GetAmount() == 0:
 			return nil, nil
 		}
