@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -19,7 +20,9 @@ import (
 	"github.com/goeventstore/eventstore/chief/chiefpb"
 	"github.com/goeventstore/eventstore/chief/internal/cospb"
 	"github.com/goeventstore/eventstore/chief/readside"
+	"github.com/goeventstore/eventstore/eventstoretest"
 	"github.com/goeventstore/eventstore/internal/testkit/locked"
+	"github.com/goeventstore/eventstore/messages"
 )
 
 // shardOf returns what List says about the shard of an entity.
@@ -246,6 +249,53 @@ func TestMoveToEnd(t *testing.T) {
 			got.until(t, id, 4)
 		}
 	})
+}
+
+// The second request is stored while the worker saves the checkpoint for the first.
+func TestTheLaterOfRestartAndMoveToEndWins(t *testing.T) {
+	type move func(*readside.ReadSides, context.Context, string, int) error
+	for name, c := range map[string]struct {
+		first, second move
+		want          []uint32
+	}{
+		"MoveToEnd": {(*readside.ReadSides).Restart, (*readside.ReadSides).MoveToEnd, []uint32{3}},
+		"Restart":   {(*readside.ReadSides).MoveToEnd, (*readside.ReadSides).Restart, []uint32{1, 2, 3}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				srv := run(t)
+				client := srv.Client(t)
+				events(t, client, 2, "ann")
+				var got received
+				cfg := readside.Config{Service: "bank", Shards: 1, LeaseTTL: 15 * time.Second, Sides: []readside.Side{
+					{ID: "accounts", Handler: got.handle, StartPaused: true},
+				}}
+				p := start(t, srv.Client(t), cfg)
+				manager, err := readside.New(client, cfg)
+				require.NoError(t, err)
+				time.Sleep(2 * time.Second)
+
+				saving := make(chan struct{})
+				var isDelayed atomic.Bool
+				srv.Intercept(func(f *eventstoretest.Frame) eventstoretest.Fault {
+					if f.Command == messages.WriteEvents && strings.Contains(string(f.Body), `{"at":`) && !isDelayed.Swap(true) {
+						close(saving)
+						return eventstoretest.Delay(500 * time.Millisecond)
+					}
+					return eventstoretest.Pass
+				})
+				first := make(chan error, 1)
+				go func() { first <- c.first(manager, t.Context(), "accounts", 0) }()
+				<-saving
+				require.NoError(t, c.second(manager, t.Context(), "accounts", 0))
+				require.NoError(t, <-first)
+
+				events(t, client, 1, "ann")
+				require.NoError(t, p.Resume(t.Context(), "accounts", 0))
+				require.Equal(t, c.want, got.upTo(t, "ann", 3))
+			})
+		})
+	}
 }
 
 // The manager service is that of Chief of State.
