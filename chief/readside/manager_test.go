@@ -218,6 +218,46 @@ func TestResumeAndRestartAfterARepair(t *testing.T) {
 	})
 }
 
+// The handler fails in a new way while the control stream cannot be written, and then succeeds.
+func TestASuccessClearsAnOutdatedFailure(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		srv := run(t)
+		client := srv.Client(t)
+		events(t, client, 1, "ann")
+		got := received{fail: failFor("ann 1")}
+		p := start(t, client, readside.Config{Sides: []readside.Side{{ID: "accounts", Handler: got.handle}}})
+		p.untilState(t, "ann", chiefpb.Shard_STATE_RETRYING)
+
+		srv.Intercept(func(f *eventstoretest.Frame) eventstoretest.Fault {
+			if f.Command == messages.WriteEvents && strings.Contains(string(f.Body), "another error") {
+				got.setFail(nil)
+				return eventstoretest.Answer(messages.BadRequest, nil)
+			}
+			return eventstoretest.Pass
+		})
+		got.setFail(func(string) error { return fmt.Errorf("another error: %w", errRejected) })
+		got.until(t, "ann", 1)
+		p.untilState(t, "ann", chiefpb.Shard_STATE_RUNNING)
+	})
+}
+
+// Resume replaces the worker, which must not mistake the failure of the previous worker for its own.
+func TestListShowsTheLatestFailureAfterResume(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		client := run(t).Client(t)
+		events(t, client, 1, "ann")
+		got := received{fail: failFor("ann 1")}
+		p := start(t, client, readside.Config{Sides: []readside.Side{{ID: "accounts", Handler: got.handle}}})
+		p.untilState(t, "ann", chiefpb.Shard_STATE_RETRYING)
+
+		require.NoError(t, p.Pause(t.Context(), "accounts", readside.AllShards))
+		got.setFail(func(string) error { return fmt.Errorf("another error: %w", errRejected) })
+		require.NoError(t, p.Resume(t.Context(), "accounts", readside.AllShards))
+		time.Sleep(5 * time.Second)
+		require.Contains(t, p.shardOf(t, "ann").GetLastError(), "another error")
+	})
+}
+
 // The manager answers soon while EventStore does not reply.
 func TestManagerWithoutEventStore(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
