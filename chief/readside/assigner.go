@@ -170,9 +170,11 @@ func (r *ReadSides) startNextGeneration(ctx context.Context, a *agreement) error
 			if err != nil {
 				return err
 			}
-			// Apply a pending restart now, because the request is discarded along with the old shards.
-			if a.of(s).Restart {
-				at = eventstore.Start
+			// Apply a pending move now, because the request is discarded along with the old shards.
+			if request := a.of(s); request.Restart || request.End {
+				if at, err = r.destination(ctx, request); err != nil {
+					return err
+				}
 			}
 			slowest = ordering.Earlier(slowest, at)
 		}

@@ -338,6 +338,27 @@ func TestTheLaterOfRestartAndMoveToEndWins(t *testing.T) {
 	}
 }
 
+func TestAPendingMoveToEndSurvivesAChangeOfShards(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		client := run(t).Client(t)
+		var got received
+		cfg := readside.Config{Shards: 2, Sides: []readside.Side{{ID: "accounts", Handler: got.handle}}}
+		p := start(t, client, cfg)
+		time.Sleep(2 * time.Second)
+		p.stop()
+
+		events(t, client, 2, "ann")
+		ctx, cancel := context.WithTimeout(t.Context(), 250*time.Millisecond)
+		defer cancel()
+		require.ErrorContains(t, p.MoveToEnd(ctx, "accounts", readside.AllShards), "has not taken effect yet")
+		cfg.Shards = 3
+		start(t, client, cfg)
+		time.Sleep(5 * time.Second)
+		events(t, client, 1, "ann")
+		require.Equal(t, []uint32{3}, got.upTo(t, "ann", 3))
+	})
+}
+
 // The manager service is that of Chief of State.
 func TestManagerService(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
