@@ -82,10 +82,20 @@ func (s *serve) open(ctx context.Context, log *slog.Logger, options []eventstore
 }
 
 // warningsOnly is a log handler that passes on only warnings and errors. It hides the embedded server's other messages,
-// which mention a listen address that does not exist. Loggers derived with Logger.With are not filtered.
+// which mention a listen address that does not exist.
 type warningsOnly struct{ slog.Handler }
 
 // Enabled implements slog.Handler.
 func (w warningsOnly) Enabled(ctx context.Context, level slog.Level) bool {
 	return level >= slog.LevelWarn && w.Handler.Enabled(ctx, level)
+}
+
+// WithAttrs implements slog.Handler.
+func (w warningsOnly) WithAttrs(attrs []slog.Attr) slog.Handler {
+	return warningsOnly{w.Handler.WithAttrs(attrs)}
+}
+
+// WithGroup implements slog.Handler.
+func (w warningsOnly) WithGroup(name string) slog.Handler {
+	return warningsOnly{w.Handler.WithGroup(name)}
 }

@@ -63,6 +63,15 @@ func TestTheEmbeddedServerHasNoPortAndNoProjections(t *testing.T) {
 	require.NotContains(t, log.String(), "url=")
 }
 
+func TestTheEmbeddedServerDoesNotLogItsConnections(t *testing.T) {
+	var log bytes.Buffer
+	_, _, closeAll, err := (&serve{}).open(t.Context(), (&settings{}).logger(&log), nil)
+	require.NoError(t, err)
+	require.NoError(t, closeAll())
+	require.NotContains(t, log.String(), "connection accepted")
+	require.NotContains(t, log.String(), "connection ended")
+}
+
 // succeed runs a command line that must work, and returns what it prints.
 func succeed(t *testing.T, args ...string) string {
 	t.Helper()
