@@ -205,8 +205,9 @@ func (s *settings) logger(w io.Writer) *slog.Logger {
 	return slog.New(slog.NewTextHandler(w, options))
 }
 
-// ignored lists the reasons why a variable can have no effect, each with the name prefixes that it applies to. The
-// first matching row wins.
+// ignored lists the reasons why a variable can have no effect, each with the names that it applies to. A name that ends
+// in "_" is a prefix. The first matching row wins. The variables of an optional feature are listed in full, so that a
+// misspelled name is not blamed on a feature that is enabled.
 var ignored = []struct {
 	reason string
 	names  []string
@@ -221,15 +222,21 @@ var ignored = []struct {
 		"COS_REPLICA_COUNT", "COS_DEPLOYMENT_MODE", "COS_KUBERNETES_APP_LABEL",
 	}},
 	{"COS_WRITE_SIDE_PROTO_VALIDATION is not true", []string{"COS_WRITE_SIDE_EVENT_PROTOS", "COS_WRITE_SIDE_STATE_PROTOS"}},
-	{"COS_GRPC_KEEPALIVE_ENABLED is not true", []string{"COS_GRPC_KEEPALIVE_"}},
-	{"COS_WRITE_SIDE_BREAKER_ENABLED is not true", []string{"COS_WRITE_SIDE_BREAKER_"}},
+	{"COS_GRPC_KEEPALIVE_ENABLED is not true", []string{
+		"COS_GRPC_KEEPALIVE_TIME", "COS_GRPC_KEEPALIVE_TIMEOUT", "COS_GRPC_KEEPALIVE_WITHOUT_CALLS",
+	}},
+	{"COS_WRITE_SIDE_BREAKER_ENABLED is not true", []string{
+		"COS_WRITE_SIDE_BREAKER_MAX_FAILURES", "COS_WRITE_SIDE_BREAKER_CALL_TIMEOUT", "COS_WRITE_SIDE_BREAKER_RESET_TIMEOUT",
+	}},
 	{"COS_READ_SIDE_CONFIG takes precedence, or COS_READ_SIDE_ENABLED is not true", []string{"COS_READ_SIDE_CONFIG__"}},
 	{"COS_READ_SIDE_ENABLED is not true", []string{"COS_READ_SIDE_CONFIG", "COS_READ_SIDE_BREAKER_ENABLED", "COS_NUM_SHARDS"}},
-	{"COS_READ_SIDE_BREAKER_ENABLED or COS_READ_SIDE_ENABLED is not true", []string{"COS_READ_SIDE_BREAKER_"}},
-	{"COS_SERVER_PROTOCOL is grpc", []string{"COS_HTTP_", "CHIEF_HTTP_HOSTS"}},
+	{"COS_READ_SIDE_BREAKER_ENABLED or COS_READ_SIDE_ENABLED is not true", []string{
+		"COS_READ_SIDE_BREAKER_MAX_FAILURES", "COS_READ_SIDE_BREAKER_CALL_TIMEOUT", "COS_READ_SIDE_BREAKER_RESET_TIMEOUT",
+	}},
+	{"COS_SERVER_PROTOCOL is grpc", []string{"COS_HTTP_ADDRESS", "COS_HTTP_PORT", "CHIEF_HTTP_HOSTS"}},
 	{"telemetry is configured with the OpenTelemetry variables", []string{"COS_TELEMETRY_", "COS_TRACE_", "COS_JAEGER_", "COS_PROMETHEUS_"}},
 	{"chief always uses tracecontext and baggage", []string{"OTEL_PROPAGATORS"}},
-	{"Kubernetes injects it for a Service named cos", []string{"COS_SERVICE_HOST", "COS_SERVICE_PORT", "COS_PORT_"}},
+	{"Kubernetes injects it for a Service named cos", []string{"COS_SERVICE_HOST", "COS_SERVICE_PORT", "COS_SERVICE_PORT_", "COS_PORT_"}},
 	{"unknown variable", []string{"COS_", "CHIEF_MAX_", "CHIEF_KEEP_", "CHIEF_AUTO_", "CHIEF_MANAGER_", "CHIEF_HTTP_"}},
 }
 
@@ -238,8 +245,14 @@ var ignored = []struct {
 func (e *environment) logIgnored(log func(reason string, names []string)) {
 	reasons := make(map[string][]string)
 	for name := range e.values {
+		matches := func(listed string) bool {
+			if strings.HasSuffix(listed, "_") {
+				return strings.HasPrefix(name, listed)
+			}
+			return name == listed
+		}
 		for _, row := range ignored {
-			if !e.read[name] && slices.ContainsFunc(row.names, func(start string) bool { return strings.HasPrefix(name, start) }) {
+			if !e.read[name] && slices.ContainsFunc(row.names, matches) {
 				reasons[row.reason] = append(reasons[row.reason], name)
 				break
 			}

@@ -178,6 +178,21 @@ func TestIgnoredVariables(t *testing.T) {
 	require.NotContains(t, log, "s3cret")
 }
 
+func TestAMisspelledVariableOfAnEnabledFeatureIsUnknown(t *testing.T) {
+	enabled := append(slices.Clone(handlerVariables), "COS_WRITE_SIDE_PROTO_VALIDATION=true", "COS_GRPC_KEEPALIVE_ENABLED=true",
+		"COS_WRITE_SIDE_BREAKER_ENABLED=true", "COS_SERVER_PROTOCOL=both", "COS_READ_SIDE_ENABLED=true",
+		"COS_READ_SIDE_BREAKER_ENABLED=true", "CHIEF_KEEP_EVENTS=1")
+	for name := range strings.FieldsSeq(`COS_HTTP_PROT COS_HTTP_PORTS CHIEF_HTTP_HOSTS_ COS_GRPC_KEEPALIVE_TIMEOUT_MS COS_NUM_SHARDS_
+		COS_WRITE_SIDE_BREAKER_FAILURES COS_READ_SIDE_BREAKER_FAILURES COS_READ_SIDE_CONFIGS CHIEF_AUTO_SCAVENGER`) {
+		e := newEnvironment(append(slices.Clone(enabled), name+"=1"))
+		_, err := readSettings(e)
+		require.NoError(t, err)
+		logged := make(map[string][]string)
+		e.logIgnored(func(reason string, names []string) { logged[reason] = names })
+		require.Equal(t, map[string][]string{"unknown variable": {name}}, logged)
+	}
+}
+
 func TestLogs(t *testing.T) {
 	for _, c := range []struct{ level, style, want string }{
 		{"info", "json", `^\{"time":"[^"]+","level":"INFO","msg":"m"\}\n$`},
