@@ -182,6 +182,9 @@ func (f *forgetReadSide) Run(ctx context.Context, p process, c *readSideCommands
 // maxSkipped is the server's cap on the number of skipped events in one response, whatever limit is requested.
 const maxSkipped = 1000
 
+// defaultSkipped is the limit that the server applies if the requested limit is 0.
+const defaultSkipped = 100
+
 type skippedEvents struct {
 	ID    readSideFlag `name:"id" sep:"none" required:"" placeholder:"ID" help:"ID of the read side."`
 	Limit uint32       `default:"100" help:"Maximum number of events to show, up to 1000 (default: ${default})."`
@@ -202,7 +205,7 @@ func (s *skippedEvents) Run(ctx context.Context, p process, c *readSideCommands)
 	switch n := len(response.GetEvents()); {
 	case n == maxSkipped:
 		_, _ = fmt.Fprintf(p.err, "chief: there may be more than these %d events, which is the most that one request returns\n", n)
-	case n > 0 && n == int(s.Limit):
+	case n == cmp.Or(int(s.Limit), defaultSkipped):
 		_, _ = fmt.Fprintf(p.err, "chief: there may be more than these %d events, see --limit\n", n)
 	}
 	return c.print(p.out, &response, rows)

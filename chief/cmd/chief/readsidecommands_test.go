@@ -2,6 +2,7 @@ package main
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -103,7 +104,8 @@ func (f *fakeManager) ListShards(ctx context.Context, r *chiefpb.ListShardsReque
 func (f *fakeManager) ListSkipped(_ context.Context, r *chiefpb.ListSkippedRequest) (*chiefpb.ListSkippedResponse, error) {
 	f.got = fmt.Sprint(r.GetReadSideId(), r.GetLimit())
 	if r.GetReadSideId() == "many" {
-		return &chiefpb.ListSkippedResponse{Events: slices.Repeat([]*chiefpb.SkippedEvent{{EntityId: "a"}}, 1000)}, nil
+		n := int(min(cmp.Or(r.GetLimit(), 100), 1000))
+		return &chiefpb.ListSkippedResponse{Events: slices.Repeat([]*chiefpb.SkippedEvent{{EntityId: "a"}}, n)}, nil
 	}
 	return &chiefpb.ListSkippedResponse{Events: []*chiefpb.SkippedEvent{
 		{EntityId: "account-7", RevisionNumber: 3, Attempts: 6, Error: "no such\ntable"}, {EntityId: "a", RevisionNumber: 12, Attempts: 1},
@@ -265,6 +267,9 @@ a          12        1         -
 	code, _, stderr = runReadside(t, address, "skipped --id many --limit 5000")
 	require.Zero(t, code)
 	require.Contains(t, stderr, "there may be more than these 1000 events")
+	code, _, stderr = runReadside(t, address, "skipped --id many --limit 0")
+	require.Zero(t, code)
+	require.Equal(t, "chief: there may be more than these 100 events, see --limit\n", stderr)
 
 	code, out, stderr = runReadside(t, address, "replay --id bank-db")
 	require.Zero(t, code, stderr)
