@@ -45,8 +45,8 @@ func (r *lineReader) next() ([]byte, error) {
 		return nil, err
 	}
 
-	// Fast path: assume that a line that starts with { and ends with } is one whole object, and skip the scan.
-	if line := bytes.TrimSpace(r.rest); !r.inArray && line[0] == '{' && line[len(line)-1] == '}' && r.rest[len(r.rest)-1] == '\n' {
+	// Fast path: skip the scan for a line that looks like one whole object.
+	if line := bytes.TrimSpace(r.rest); !r.inArray && r.rest[len(r.rest)-1] == '\n' && looksLikeObject(line) {
 		r.advance(len(r.rest))
 		return line, nil
 	}
@@ -64,6 +64,13 @@ func (r *lineReader) next() ([]byte, error) {
 		return nil, errors.New("a multi-line array could be one event or many: convert it with jq -c . for one event, or jq -c '.[]' for many")
 	}
 	return line.Bytes(), nil
+}
+
+// looksLikeObject reports whether line starts with {, ends with }, and has equally many of both. For speed, it also
+// counts braces inside strings. If those happen to balance the first line of a longer object, that line is mistaken for
+// the whole object, and is rejected as invalid JSON.
+func looksLikeObject(line []byte) bool {
+	return line[0] == '{' && line[len(line)-1] == '}' && bytes.Count(line, []byte("{")) == bytes.Count(line, []byte("}"))
 }
 
 // isBlank reports whether c can be skipped between JSON values. This includes Ctrl-Z, which some Windows programs write
