@@ -6,12 +6,16 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/admin"
+	"github.com/goeventstore/eventstore/eventstoretest"
 	"github.com/goeventstore/eventstore/server"
 )
 
@@ -109,4 +113,34 @@ func TestDeletingAContextInAnotherCaseLeavesAValidDefault(t *testing.T) {
 	chosen, err := defaultContext()
 	require.NoError(t, err)
 	require.Equal(t, want, chosen)
+}
+
+func TestGroupsCommandsUseTheTCPAddressOfTheDefaultContext(t *testing.T) {
+	t.Setenv("XDG_CONFIG_HOME", t.TempDir())
+	t.Setenv(urlVariable, "")
+	srv := eventstoretest.Run(t, eventstoretest.InMemory())
+	httpURL := srv.Admin(t).URL()
+	tcp, err := eventstore.ParseTarget(srv.URL())
+	require.NoError(t, err)
+
+	dialsTCP := func(httpFlag string) bool {
+		var dialed atomic.Bool
+		c := httpConnection{HTTP: httpFlag}
+		require.NoError(t, c.check())
+		c.dial = func(ctx context.Context, network, addr string) (net.Conn, error) {
+			if addr == "127.0.0.1:1113" {
+				dialed.Store(true)
+				addr = tcp.Addr
+			}
+			return srv.Dial(ctx, network, addr)
+		}
+		require.NoError(t, c.withGroups(t.Context(), stdio{}, func(*admin.Admin) error { return nil }))
+		return dialed.Load()
+	}
+	require.False(t, dialsTCP(httpURL), "the built-in address may belong to another server")
+
+	succeed(t, "", "context", "add", "local", "tcp://127.0.0.1:1113", "--http", httpURL, "--no-check")
+	succeed(t, "", "context", "use", "local")
+	require.True(t, dialsTCP(""))
+	require.False(t, dialsTCP(httpURL), "--http may name another server than the context")
 }

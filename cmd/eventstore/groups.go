@@ -47,8 +47,8 @@ const tcpTimeout = 2 * time.Second
 func (c *httpConnection) withGroups(ctx context.Context, std stdio, f func(*admin.Admin) error) error {
 	return c.withLeader(ctx, std, func(a *admin.Admin) error {
 		// If the user gave only --http, do not connect to the default address. It may belong to a different server.
-		builtIn := c.Connect == "" && os.Getenv(urlVariable) == "" && c.target.Addr == "127.0.0.1:1113"
-		if c.httpURL == "" || builtIn || strings.HasSuffix(a.URL(), "://"+c.target.Addr) {
+		onlyHTTP := c.HTTP != "" && c.Connect == "" && os.Getenv(urlVariable) == "" && c.target.Addr == "127.0.0.1:1113"
+		if c.httpURL == "" || onlyHTTP || strings.HasSuffix(a.URL(), "://"+c.target.Addr) {
 			return f(a)
 		}
 
