@@ -118,14 +118,15 @@ func (t *translation) translate() {
 	t.add("--any-host", true) // other containers connect by service name
 
 	insecure := t.boolean("INSECURE", false)
+	dev := t.boolean("DEV", false)
 	t.checkTable(insecure)
 	if !insecure {
-		t.addSecurity()
+		t.addSecurity(dev)
 	}
 
 	t.addAddresses()
 	t.addAdvertised()
-	t.addFeatures()
+	t.addFeatures(dev)
 	t.addAppendLimits()
 	t.addStorage()
 }
@@ -164,7 +165,7 @@ func (t *translation) checkTable(insecure bool) {
 }
 
 // addSecurity enables authorization and TLS, which a real server requires unless INSECURE is true.
-func (t *translation) addSecurity() {
+func (t *translation) addSecurity(dev bool) {
 	t.add("--no-auth", false)
 	for _, name := range []string{"ALLOW_ANONYMOUS_STREAM_ACCESS", "ALLOW_ANONYMOUS_ENDPOINT_ACCESS"} {
 		if allowed := !t.dialect.NoAnonymous; t.boolean(name, allowed) != allowed {
@@ -184,7 +185,7 @@ func (t *translation) addSecurity() {
 		t.add("--tls-cert", cert.value)
 		t.add("--tls-key", key.value)
 	case t.serve["--tls-cert"] != "":
-	case t.boolean("DEV", false) && !hasCert && !hasKey:
+	case dev && !hasCert && !hasKey:
 		t.add("--generate-certificate", true)
 	default:
 		t.fail("TLS is required because KURRENTDB_INSECURE is not true: set KURRENTDB_INSECURE=true, or %s; "+
@@ -242,8 +243,8 @@ func (t *translation) addAdvertised() {
 }
 
 // addFeatures adds the flags that enable system projections and access to streams over HTTP.
-func (t *translation) addFeatures() {
-	dev, run := t.boolean("DEV", false), t.before20() // the vendor's old images run all projections by default
+func (t *translation) addFeatures(dev bool) {
+	run := t.before20() // the vendor's old images run all projections by default
 	if s, ok := t.get("RUN_PROJECTIONS"); ok {
 		kind := slices.Index([]string{"none", "0", "system", "1", "all", "2"}, strings.ToLower(strings.TrimSpace(s.value)))
 		run = kind > 1

@@ -184,6 +184,16 @@ func TestSettingsThatStopTheStart(t *testing.T) {
 	}
 }
 
+func TestAWrongValueIsReportedOnce(t *testing.T) {
+	for _, r := range table {
+		for name := range strings.FieldsSeq(r.names) {
+			if _, err := (start{env: "KURRENTDB_" + name + "=yes"}).translate(); err != nil {
+				require.LessOrEqual(t, strings.Count(err.Error(), `got "yes"`), 1, err)
+			}
+		}
+	}
+}
+
 func TestOnlyFilesAboutTheLogAreIgnored(t *testing.T) {
 	const file = "etc/kurrentdb/config/a.json"
 	for text, isIgnored := range map[string]bool{
