@@ -237,12 +237,14 @@ func (f *serverSource) collectGroups(ctx context.Context, p *plan) error {
 	}
 
 	err := streamcopy.EachIndex(ctx, len(stored), func(ctx context.Context, i int) error {
-		if g := p.groups[i]; g.err == nil {
-			startErr := f.resolveStart(ctx, p, g, stored[i])
-			replayErr := f.checkReplayed(ctx, g)
-			return g.tolerate(errors.Join(startErr, replayErr))
+		g := p.groups[i]
+		if g.err != nil {
+			return nil
 		}
-		return nil
+		if err := g.tolerate(f.resolveStart(ctx, p, g, stored[i])); err != nil {
+			return err
+		}
+		return g.tolerate(f.checkReplayed(ctx, g))
 	})
 	if err != nil {
 		return err

@@ -6,11 +6,15 @@ import (
 	"testing/synctest"
 
 	"github.com/stretchr/testify/require"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/cmd/eventstore/internal/transfer"
+	"github.com/goeventstore/eventstore/eventstoretest"
 	"github.com/goeventstore/eventstore/internal/app/streamcopy"
 	"github.com/goeventstore/eventstore/internal/testkit/copytest"
+	"github.com/goeventstore/eventstore/messages"
+	"github.com/goeventstore/eventstore/messages/pb"
 	"github.com/goeventstore/eventstore/server"
 )
 
@@ -61,4 +65,21 @@ func (s side) log(stream string, from eventstore.Checkpoint) (names []string) {
 		}
 	}
 	return names
+}
+
+// readsLastOf reports whether a frame requests the last events of a stream.
+func readsLastOf(f *eventstoretest.Frame, stream string) bool {
+	var read pb.ReadEvent // both requests have the stream's name in their first field
+	isRead := f.Command == messages.ReadEvent || f.Command == messages.ReadStreamEventsBackward
+	return isRead && proto.Unmarshal(f.Body, &read) == nil && read.GetEventStreamId() == stream
+}
+
+// ignoreReadsOf leaves each request for the last events of a stream unanswered.
+func (s side) ignoreReadsOf(stream string) {
+	s.Server.Intercept(func(f *eventstoretest.Frame) eventstoretest.Fault {
+		if readsLastOf(f, stream) {
+			return eventstoretest.Drop
+		}
+		return eventstoretest.Pass
+	})
 }

@@ -2,9 +2,11 @@ package transfer_test
 
 import (
 	"bytes"
+	"context"
 	"errors"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/assert"
@@ -169,5 +171,29 @@ func TestAStreamThatTheSourceCannotReadIsNamed(t *testing.T) {
 		r, err := transfer.Run(t.Context(), job(to, from))
 		require.ErrorIs(t, err, streamcopy.ErrRefused)
 		require.ErrorContains(t, errors.Join(r.Errors...), `"a-1": the source cannot read the stream`)
+	})
+}
+
+func TestATimeoutStopsTheRunEvenIfTheGroupIsAlsoRejected(t *testing.T) {
+	withTwo(t, func(t *testing.T, to, from side) {
+		from.Add("a-1")
+		synctest.Wait()
+		from.createGroup("$ce-a", "g", eventstore.Start)
+		from.storeCheckpoint("$ce-a", "g", eventstore.After(0))
+		from.park("$ce-a", "g", "0@a-1")
+		from.replayed("$ce-a", "g", 1)
+
+		from.Server.Intercept(func(f *eventstoretest.Frame) eventstoretest.Fault {
+			if readsLastOf(f, "$ce-a") {
+				return eventstoretest.Answer(messages.BadRequest, []byte("rejected"))
+			}
+			return eventstoretest.Pass
+		})
+		from.ignoreReadsOf("$$$persistentsubscription-$ce-a::g-parked")
+
+		j := job(to, from)
+		j.InUse = true
+		r, err := transfer.Run(t.Context(), j)
+		require.ErrorIs(t, err, context.DeadlineExceeded, notes(r))
 	})
 }
