@@ -79,9 +79,11 @@ func endOf(ctx context.Context, s streamcopy.Server, stream string) (eventstore.
 		return eventstore.After(page.Last), err
 	}
 
-	// The stream looks empty, but its metadata may hide every event. Ignore errors, because not every user may read
-	// the metadata.
-	metadata, _ := s.Last(ctx, streammeta.Prefix+stream)
+	// The stream looks empty, but its metadata may hide every event. Not every user may read the metadata.
+	metadata, err := s.Last(ctx, streammeta.Prefix+stream)
+	if err != nil && !errors.Is(err, eventstore.ErrAccessDenied) {
+		return eventstore.Start, err
+	}
 	if metadata.Event == nil {
 		return eventstore.Start, nil
 	}

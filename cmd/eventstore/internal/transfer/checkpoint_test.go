@@ -2,6 +2,7 @@ package transfer_test
 
 import (
 	"bytes"
+	"context"
 	"errors"
 	"fmt"
 	"math"
@@ -14,6 +15,7 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/cmd/eventstore/internal/transfer"
@@ -23,6 +25,7 @@ import (
 	"github.com/goeventstore/eventstore/internal/app/streamcopy/scope"
 	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 	"github.com/goeventstore/eventstore/messages"
+	"github.com/goeventstore/eventstore/messages/pb"
 )
 
 // storeCheckpoint stores the checkpoint of a group as a server does.
@@ -377,6 +380,31 @@ func TestAGroupOnATruncatedCategory(t *testing.T) {
 			require.Equal(t, len(want) > 1, strings.Contains(notes, "will receive some events again"), notes)
 		})
 	}
+}
+
+func TestATimeoutDoesNotPutACheckpointBeyondTheEnd(t *testing.T) {
+	withTwo(t, func(t *testing.T, to, from side) {
+		from.Add("a-1", "a-2")
+		synctest.Wait()
+		require.NoError(t, from.TruncateBefore(t.Context(), "$ce-a", 2))
+
+		// Report no last event number, as a server does over gRPC, where Intercept does not work.
+		hidden, err := proto.MarshalOptions{AllowPartial: true}.Marshal(&pb.ReadStreamEventsCompleted{
+			Result:          pb.ReadStreamEventsCompleted_NoStream.Enum(),
+			LastEventNumber: proto.Int64(-1),
+		})
+		require.NoError(t, err)
+		from.Server.Intercept(func(f *eventstoretest.Frame) eventstoretest.Fault {
+			if readsLastOf(f, "$ce-a") {
+				return eventstoretest.Answer(messages.ReadStreamEventsBackwardCompleted, hidden)
+			}
+			return eventstoretest.Pass
+		})
+		from.ignoreReadsOf("$$$ce-a")
+
+		_, err = transfer.Translate(t.Context(), to.End(), from.End(), scope.Selection{}, "$ce-a", eventstore.After(1))
+		require.ErrorIs(t, err, context.DeadlineExceeded)
+	})
 }
 
 // The target has events and a delete from a first copy, which a scavenge has removed from the source since.

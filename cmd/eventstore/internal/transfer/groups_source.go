@@ -394,11 +394,8 @@ func (f *serverSource) resolveStart(ctx context.Context, p *plan, g *group, l *l
 // firstLinkAfter searches a projection's stream for the first link whose original event comes after a position in $all,
 // and returns the link's number. A link without a position counts as later.
 func (f *serverSource) firstLinkAfter(ctx context.Context, stream string, at eventstore.Position) (int64, error) {
-	end, err := endOf(ctx, f.Server, stream)
-	low, high := int64(0), int64(0)
-	if last, ok := end.Number(); ok && end.Exclusive() {
-		high = last + 1
-	}
+	page, err := f.Page(ctx, stream, eventstore.End, 1, eventstore.Backward())
+	low, high := int64(0), page.Last+1
 
 	for err == nil && low < high {
 		middle, later := low+(high-low)/2, true
