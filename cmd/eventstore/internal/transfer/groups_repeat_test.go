@@ -3,6 +3,7 @@ package transfer_test
 import (
 	"errors"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -12,6 +13,7 @@ import (
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/admin"
 	"github.com/goeventstore/eventstore/cmd/eventstore/internal/transfer"
+	"github.com/goeventstore/eventstore/eventstoretest"
 	"github.com/goeventstore/eventstore/internal/app/groupconfig"
 	"github.com/goeventstore/eventstore/internal/app/streamcopy"
 	"github.com/goeventstore/eventstore/messages"
@@ -170,6 +172,36 @@ func TestTheRecordOfACopiedGroup(t *testing.T) {
 		run(t, job(to, from))
 		require.Equal(t, []string{"a-"}, to.group(eventstore.AllStreams, "g").Filter.Prefixes)
 		require.Empty(t, to.parked(eventstore.AllStreams, "g"))
+	})
+}
+
+// The next run needs the record to recognize parked messages that the target has not deleted with the group.
+func TestAFailedReadAfterDeletingAGroupKeepsItsRecord(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const records = "$persistentsubscription-a-1::g-copied"
+		to, from := plainSide(t, "4.1"), plainSide(t, "4.1")
+		from.Add("a-1")
+		from.createGroup("a-1", "g", eventstore.Start)
+		from.park("a-1", "g", "0@a-1")
+		run(t, job(to, from))
+		require.NoError(t, persistent.Delete(t.Context(), from.Client, "a-1", "g"))
+
+		var deleted atomic.Bool
+		to.Server.Intercept(func(f *eventstoretest.Frame) eventstoretest.Fault {
+			if f.Command == messages.DeletePersistentSubscription {
+				deleted.Store(true)
+			}
+			if deleted.Load() && readsLastOf(f, records) {
+				return eventstoretest.Drop
+			}
+			return eventstoretest.Pass
+		})
+		_, err := transfer.Run(t.Context(), job(to, from))
+		require.ErrorContains(t, err, `delete group "g"`)
+
+		record, err := to.direct().LastEvent(t.Context(), records)
+		require.NoError(t, err)
+		require.Contains(t, string(record.Event.Data), `"lastParked":0`)
 	})
 }
 

@@ -243,9 +243,12 @@ func (t *serverSink) deleteGroup(ctx context.Context, c *groupCopy) error {
 
 	// The server can reply before it has deleted the group's streams, so poll until the parked messages are gone.
 	for deadline := time.Now().Add(streamcopy.CallTimeout); ; {
-		if err := t.inspectGroup(ctx, c); err != nil || len(c.parked.messages) == 0 {
+		if err := t.inspectGroup(ctx, c); err != nil {
+			return err // c.record may be empty now, so it must not replace the stored record
+		}
+		if len(c.parked.messages) == 0 {
 			c.record.Starts = nil
-			return errors.Join(err, t.writeRecord(ctx, c))
+			return t.writeRecord(ctx, c)
 		}
 		if time.Now().After(deadline) {
 			return errors.New("the target deleted the group but not its parked messages")
