@@ -23,6 +23,7 @@ const (
 		"delete them on the target and rerun the copy"
 	noteGroupOnly     = "some groups exist only on the target"
 	noteGroupPosition = "the positions of these groups were not verified, because "
+	noteGroupCategory = "the positions of these groups were compared by the default rule of $by_category, because "
 )
 
 type groupKey struct{ stream, name string }

@@ -234,9 +234,16 @@ func (v *Verifier) comparePositionsInLog(ctx context.Context, groups []*group) e
 		return nil
 	}
 
-	categoryOf, err := v.from.readCategoryRule(ctx)
+	categoryOf, rejected, err := v.from.readCategoryRule(ctx)
 	if err != nil {
 		return err
+	}
+	for _, s := range joined {
+		for _, g := range s.groups {
+			if rejected != nil && strings.HasPrefix(g.stream, scope.CategoryPrefix) {
+				v.notes.Add(noteGroupCategory+rejected.text, g.String())
+			}
+		}
 	}
 
 	own := int64(-1) // the commit position of the last event in any stream that exists only on the target
@@ -337,11 +344,13 @@ func (g *group) filter(categoryOf func(string) string) func(*eventstore.Event) b
 }
 
 // readCategoryRule returns a function that extracts the category from a stream name, following the configuration of
-// this server's $by_category projection.
-func (d *side) readCategoryRule(ctx context.Context) (func(stream string) string, error) {
+// this server's $by_category projection. If the server rejects the read, the function follows the default rule, and
+// rejected says why.
+func (d *side) readCategoryRule(ctx context.Context) (categoryOf func(stream string) string, rejected *problem, err error) {
 	e, _, err := d.readLast(ctx, scope.ProjectionPrefix+"$by_category")
-	if _, err := rejectionProblem(err); err != nil {
-		return nil, err
+	rejected, err = rejectionProblem(err)
+	if err != nil {
+		return nil, nil, err
 	}
 
 	var definition struct{ Query string }
@@ -356,5 +365,5 @@ func (d *side) readCategoryRule(ctx context.Context) (func(stream string) string
 			index = strings.LastIndex
 		}
 	}
-	return func(stream string) string { return stream[:max(index(stream, separator), 0)] }, nil
+	return func(stream string) string { return stream[:max(index(stream, separator), 0)] }, rejected, nil
 }

@@ -51,3 +51,22 @@ func TestEachPairOfPositionsInAll(t *testing.T) {
 		})
 	}
 }
+
+func TestAnUnreadableCategoryRuleIsNoted(t *testing.T) {
+	withPair(t, func(t *testing.T, p pair) {
+		p.add("a-1/0", "a-1/1", "a-1/2")
+		p.both(func(s side) {
+			s.write("$settings", "set", `{"$systemStreamAcl":{"$r":"$all","$mr":"$all"}}`)
+			s.group("$ce-a", "g", start)
+			s.group("$et-added", "g", start)
+			s.checkpoint("$ce-a", "g", "1")
+			s.checkpoint("$et-added", "g", "1")
+		})
+		p.from = p.from.asUser()
+		require.NotContains(t, notes(passes(t)(p.run(verify.Options{}))), "$by_category")
+
+		p.from.as("admin", "changeit", false).setMetadata("$projections-$by_category", `{"$acl":{"$r":"$admins"}}`)
+		require.Contains(t, notes(passes(t)(p.run(verify.Options{}))),
+			`the default rule of $by_category, because the user of the source is not allowed to read it (group "g" of "$ce-a")`)
+	})
+}
