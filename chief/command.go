@@ -25,12 +25,12 @@ type command struct {
 	conditions
 	propagated []string          // headers to forward to the writer, as alternating names and values
 	persisted  []*chiefpb.Header // headers to store with the events
-	states     reservation       // memory reserved for the states of the current attempt
+	states     reservation       // counts the entity states that this command holds toward the memory limit
 }
 
 // processCommand applies a command to the entity's current state and stores the resulting events. If another process
-// appends to the entity first, the command is handled again. The reply therefore always has a state that was the latest
-// at some point during the request.
+// changes the entity first, it starts over with the new state. So the state in the reply was current at some moment
+// during the request.
 func (s *Service) processCommand(ctx context.Context, r *chiefpb.ProcessCommandRequest) (*chiefpb.ProcessCommandResponse, error) {
 	if missing(r.GetCommand()) {
 		return nil, status.Error(codes.InvalidArgument, "no command sent")
@@ -117,7 +117,7 @@ func (s *Service) decide(ctx context.Context, t *engine.Turn[struct{}], c *comma
 }
 
 const (
-	// maxAppend limits the total size in bytes of one command's events and their states.
+	// maxAppend limits the bytes that one command can append, including the entity state stored with each event.
 	maxAppend = 64 << 20
 	// defaultStateBytes is the default size limit for a state. It leaves 1 MiB of a 4 MiB gRPC message for the command
 	// or event that travels with the state.
@@ -127,8 +127,8 @@ const (
 	eventAllowance = 1000 << 10
 )
 
-// handle runs the business rules. It asks the writer for the command's events, and then for the state after each event.
-// It returns the updated entity and the encoded events.
+// handle runs the application's business rules (Config.Writer) on a command. They turn the command into events, and
+// then compute the state after each event. handle returns the updated entity and the encoded events.
 func (s *Service) handle(ctx context.Context, e entity, c *command) (entity, []eventstore.EventData, error) {
 	events, err := s.cfg.Writer.HandleCommand(metadata.AppendToOutgoingContext(ctx, c.propagated...), c.GetCommand(), e.state, e.meta)
 	if err != nil {

@@ -81,7 +81,8 @@ func (s *Service) resultOf(ctx context.Context, key string, e entity) (entity, b
 			return e, true, nil
 		}
 
-		// Hashes can collide, so read the command's last event, which has the full key.
+		// So far, only the hash of the idempotency key matches, which could be a collision. Read the event that stores
+		// the earlier command's full key.
 		id := e.meta.GetEntityId()
 		stored, err := s.readRevision(ctx, id, revision)
 		if errors.Is(err, eventstore.ErrEventNotFound) || errors.Is(err, eventstore.ErrStreamNotFound) {
@@ -102,8 +103,8 @@ func (s *Service) resultOf(ctx context.Context, key string, e entity) (entity, b
 	return e, false, nil
 }
 
-// encodeKeys builds the list of idempotency keys to store with a command's last event. It copies the key hashes from
-// before, the metadata of the previous command, drops hashes older than Config.KeyWindow events, and adds the new key.
+// encodeKeys encodes the idempotency keys of recent commands, to be stored with this command's last event. It copies
+// the hashes of earlier keys from before, and adds key. Hashes more than Config.KeyWindow events old are dropped.
 func (s *Service) encodeKeys(key string, revision uint32, before *chiefpb.StoredMetadata) ([]byte, error) {
 	m := &chiefpb.StoredMetadata{IdempotencyKey: key}
 	for i, r := range before.GetKeyRevisions() {

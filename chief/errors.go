@@ -38,7 +38,8 @@ func failure(code codes.Code, reason, text string) error {
 func withStatusTrailer(method grpc.MethodDesc) grpc.MethodDesc {
 	handle := method.Handler
 	method.Handler = func(server any, ctx context.Context, decode func(any) error, intercept grpc.UnaryServerInterceptor) (any, error) {
-		// Encode the error after the interceptors have run, because clients compare the trailer with the reply's code.
+		// Run the handler and its interceptors first, because they can change the error. The status that we then put in
+		// the trailer must have the same code as the reply, because clients compare the two.
 		out, err := handle(server, ctx, decode, intercept)
 		if failed, ok := status.FromError(err); err != nil && ok && len(failed.Proto().GetDetails()) == 0 {
 			if encoded, err := proto.Marshal(failed.Proto()); err == nil {

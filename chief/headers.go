@@ -54,8 +54,8 @@ func headerBytes(received metadata.MD) (bytes int) {
 // traceHeaders lists the distributed tracing headers that the W3C Trace Context and Baggage standards define.
 var traceHeaders = []string{"traceparent", "tracestate", "baggage"}
 
-// withTraceHeaders returns a context that forwards the request's trace headers to outgoing calls. OpenTelemetry
-// replaces the forwarded headers if it records the call.
+// withTraceHeaders returns a context that copies the request's trace headers to outgoing calls, so that the caller's
+// trace continues. If OpenTelemetry records such a call, it overwrites the copies with headers for its own span.
 func withTraceHeaders(ctx context.Context, received metadata.MD) context.Context {
 	sent, _ := metadata.FromOutgoingContext(ctx)
 	var pairs []string

@@ -57,10 +57,12 @@ func (s *Service) HTTPHandler() http.Handler {
 		defer held.release()
 		limitErr := held.add(proto.Size(out))
 		if held.bytes > smallBytes {
-			// Keep a slow client from holding the memory forever. Not every server supports deadlines.
+			// Set a deadline, so that a slow client cannot keep a large reply in memory forever. Ignore the error,
+			// which means that this ResponseWriter does not support deadlines.
 			_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(max(s.cfg.Timeout, minTransferTimeout)))
 		}
-		// Only queries can fail on the memory limit. A command is already stored, so its client must get the reply.
+		// If memory is short, reject a query, but never a command (POST). The command has already taken effect, so its
+		// client must learn the result.
 		if limitErr != nil && r.Method != http.MethodPost {
 			replyError(w, limitErr)
 			return
@@ -78,8 +80,8 @@ func (s *Service) HTTPHandler() http.Handler {
 	})
 }
 
-// minTransferTimeout is the minimum time that a slow HTTP client gets to download a large reply, or to finish uploading
-// a rejected command. A large reply counts toward the memory limit for states until it has been sent.
+// minTransferTimeout is the least time that a slow HTTP client gets before we cut it off. It applies to downloading a
+// large reply, which ties up memory, and to uploading the rest of a rejected command.
 const minTransferTimeout = 30 * time.Second
 
 // result is a response of ProcessCommand or GetState.
@@ -148,8 +150,8 @@ const maxBodyBytes = 6 << 20
 
 // readCommand returns the command in the body of a request. The body must arrive within Config.Timeout.
 func (s *Service) readCommand(w http.ResponseWriter, r *http.Request) (*anypb.Any, error) {
-	// Requiring JSON prevents cross-site request forgery. Browsers send this type to another site only if it allows
-	// that.
+	// Require JSON to prevent cross-site request forgery. A browser does not let a page from another site send us this
+	// content type without our permission (CORS).
 	if kind, _, err := mime.ParseMediaType(r.Header.Get("Content-Type")); err != nil || kind != "application/json" {
 		return nil, httpErrorf(http.StatusUnsupportedMediaType, codes.InvalidArgument, "the Content-Type header must be application/json, got %q", r.Header.Get("Content-Type"))
 	}

@@ -48,8 +48,8 @@ func newHTTPHandler(baseURL, path string, client *http.Client) (httpHandler, err
 	return httpHandler{base: base.JoinPath(path), client: &own}, nil
 }
 
-// post calls a method of the write handler and decodes the JSON response into out. An empty response leaves out
-// unchanged.
+// post calls a method of the write handler over HTTP, and decodes the JSON response into out. If the response is empty,
+// out is not modified.
 func (h *httpHandler) post(ctx context.Context, method string, in, out any) error {
 	reply, err := h.send(ctx, method, in)
 	switch {

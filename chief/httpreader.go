@@ -57,7 +57,7 @@ func isReadRejection(r *httpReply) bool {
 		return true
 	case http.StatusBadRequest, http.StatusInternalServerError: // proxies also send these, so check the body
 		text := strings.ToLower(excerpt(r.body))
-		// Require headers, because a Go server that expects TLS answers plain HTTP with a text and no headers at all.
+		// A response without headers is not from the application. Go's TLS server sends one if it gets plain HTTP.
 		return text != "" && !strings.Contains(text, strings.ToLower(http.StatusText(r.StatusCode))) && len(r.Header) > 0
 	default:
 		return false

@@ -19,16 +19,16 @@ import (
 const (
 	defaultWaitingBytes = 32 << 20
 	commandOverhead     = 8 << 10  // added to each command's size, to limit the number of small commands too
-	smallBytes          = 16 << 10 // a request or subscription may always hold this many bytes of states
+	smallBytes          = 16 << 10 // a request or subscription with at most this much entity data is exempt from limits
 
 	// These constants limit how many operations of each kind run concurrently.
-	maxArrivals = 8  // gRPC requests whose message is being received
-	maxReads    = 16 // reads from EventStore on behalf of requests
-	maxLists    = 4  // requests that list an entity's revisions
-	maxPages    = 2  // gRPC subscriptions that are reading past events to catch up
+	maxArrivals = 8  // how many incoming gRPC requests can be read from the network at once
+	maxReads    = 16 // how many reads from EventStore can run at once for client requests
+	maxLists    = 4  // how many requests can list an entity's history at once
+	maxPages    = 2  // how many gRPC subscribers can read a page of past events at once
 
-	// EventStore closes a connection that has more than 10 MiB waiting to be sent. To stay below that, a read of more
-	// than largeRead bytes lowers the number of concurrent reads to maxLargeReads, for the duration largeReadPeriod.
+	// After a large read, allow fewer concurrent reads for a while. Otherwise, the replies could pile up in EventStore,
+	// which closes a connection that has more than 10 MiB waiting to be sent.
 	largeRead       = 512 << 10
 	largeReadPeriod = 10 * time.Second
 	maxLargeReads   = 2
@@ -37,8 +37,8 @@ const (
 // memory holds the byte budgets and concurrency limits that bound a service's memory use.
 type memory struct {
 	commands    budget // commands that have been received but not yet answered
-	states      budget // states and events that a request is working on or sending over HTTP
-	subscribers budget // the revision that each gRPC subscription sent last
+	states      budget // limits the bytes of entity data that requests are working on or sending over HTTP
+	subscribers budget // counts the last event sent to each gRPC subscriber, which gRPC may still be buffering
 
 	reads, largeReads, lists, pages semaphore
 	lastLarge                       atomic.Pointer[time.Time] // when the last large read happened, or nil
@@ -57,7 +57,7 @@ func newMemory(waitingBytes int) *memory {
 	}
 }
 
-// recordRead remembers the time of a read from EventStore if it was large, so that the following reads are throttled.
+// recordRead takes the size of a finished read. After a large one, fewer reads may run at once for a while.
 func (m *memory) recordRead(bytes int) {
 	if bytes > largeRead {
 		now := time.Now()
@@ -94,7 +94,7 @@ func (m *memory) read(ctx context.Context, do func() (bytes int, err error)) err
 type budget struct {
 	what  string // names the counted data in error messages
 	limit int64
-	free  int64 // a request may hold this many bytes even when the limit is reached
+	free  int64 // requests that hold at most this many bytes are exempt from the limit
 	used  atomic.Int64
 }
 
@@ -105,8 +105,8 @@ type reservation struct {
 	bytes  int64
 }
 
-// add reserves more bytes, and returns an error if other requests have already used up the budget. The caller's own
-// bytes are not compared with the limit, so a request of any size can succeed. The bytes stay reserved after an error.
+// add reserves more bytes. It fails only if other requests have already used up the budget, so even a request that is
+// larger than the whole budget can succeed. The caller must release the bytes even after an error.
 func (r *reservation) add(bytes int) error {
 	b := r.budget
 	r.bytes += int64(bytes)
@@ -146,19 +146,19 @@ func (s *Service) ServerOptions() []grpc.ServerOption {
 	return []grpc.ServerOption{
 		grpc.StatsHandler(arrivals{make(semaphore, maxArrivals), s.cfg.Timeout}),
 		grpc.StaticStreamWindowSize(64 << 10),
-		grpc.StaticConnWindowSize(16 << 20), // gRPC buffers no data for this window, so it can be large
+		grpc.StaticConnWindowSize(16 << 20), // can be large: only the per-stream window limits buffered data
 	}
 }
 
-// arrivals limits how many gRPC requests can receive their message at the same time. It is a stats.Handler because no
-// other hook can delay a request before its message is received.
+// arrivals limits how many gRPC requests the server reads from the network at once. It is a stats.Handler because that
+// is the only gRPC hook that can make a request wait before its body is read.
 type arrivals struct {
 	slots   semaphore
-	timeout time.Duration // frees the slot of a client that is slow to send its message, so that others can proceed
+	timeout time.Duration // how long a slow request may keep its place in slots before another gets it
 }
 
-// arrival is stored in a gRPC request's context, under a nil *arrival as the key. Its function frees the request's
-// semaphore slot, and is nil if the request never got a slot.
+// arrival holds the function that frees one gRPC request's place in the semaphore arrivals.slots. The function is nil
+// if the request never got a place. An arrival is stored in the request's context.
 type arrival struct{ release func() }
 
 func (arrivals) TagRPC(ctx context.Context, info *stats.RPCTagInfo) context.Context {

@@ -66,8 +66,8 @@ func (d descriptors) FindDescriptorByName(name protoreflect.FullName) (protorefl
 	return found, err
 }
 
-// originalFile builds a protobuf file descriptor that presents our messages and services under their Chief of State
-// names. It stays out of the global registry, where it would clash with a program's own code for chief_of_state.v1.
+// originalFile describes our gRPC API under the protobuf names of Chief of State, the server that we emulate. Do not
+// register it globally. A program that links generated code for the same names would get a conflict.
 var originalFile = sync.OnceValues(func() (protoreflect.FileDescriptor, error) {
 	ours := protodesc.ToFileDescriptorProto(chiefpb.File_chief_chiefpb_chief_proto)
 	name, _, _ := strings.Cut(serviceName, ".ChiefOfStateService")
@@ -88,8 +88,8 @@ var originalFile = sync.OnceValues(func() (protoreflect.FileDescriptor, error) {
 		}
 	}
 
-	// Add the read side messages. Chief of State has a request and a response type for each manager method. Many of
-	// them have identical fields, so chiefpb shares one type, which we copy under each name.
+	// Add the messages for delivering events and managing read sides. The API that we emulate has separate request and
+	// response types for each method. Where we use one type for several methods, add a copy under each name.
 	readSides := chiefpb.File_chief_chiefpb_readside_proto.Messages()
 	for _, message := range []protoreflect.Name{"HandleReadSideRequest", "HandleReadSideResponse", "ReadSideOffset"} {
 		add(protodesc.ToDescriptorProto(readSides.ByName(message)))

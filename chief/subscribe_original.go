@@ -15,8 +15,8 @@ import (
 	"github.com/goeventstore/eventstore/chief/internal/unary"
 )
 
-// This file implements the subscription methods of Chief of State's own protocol. These subscriptions deliver only new
-// events, and each has an ID with which a client can cancel it.
+// This file implements the subscription methods that clients of Chief of State, the server that we emulate, expect.
+// These subscriptions deliver only new events, and each has an ID with which a client can cancel it.
 
 var (
 	errNoSubscriptions = status.Error(codes.Unimplemented, "subscriptions are disabled: set COS_SUBSCRIPTION_ENABLED or Config.Subscriptions")
@@ -47,8 +47,8 @@ func (s *Service) addSubscriptionMethods(service *grpc.ServiceDesc) {
 	}
 }
 
-// serveSubscriber handles one Subscribe or SubscribeAll call. It decodes the client's message into request, and then
-// streams the revisions that follow produces. If the client unsubscribes, the stream ends without an error.
+// serveSubscriber handles one Subscribe or SubscribeAll call. It decodes the client's message into request. Then it
+// calls the follow function, and sends each resulting revision to the client. Unsubscribing is not an error.
 func (s *Service) serveSubscriber(
 	stream grpc.ServerStream, request interface{ GetSubscriptionId() string }, follow func(subscriber, func(*chiefpb.Revision) error) error,
 ) error {

@@ -238,14 +238,14 @@ func (c *Cluster) run() {
 		w := c.lock()
 		next, ok := w.Next()
 		c.notifyNodes()
-		c.mu.Unlock() // c.unlock would wake this loop again, and make it spin
+		c.mu.Unlock() // not c.unlock(), which also signals c.wake and would make this loop spin
 		if ok {
 			timer.Reset(time.Until(next))
 		}
 	}
 }
 
-// lock locks the cluster, advances the simulation to the current time and returns it.
+// lock locks the cluster and returns its simulation, after advancing the simulation to the current time.
 func (c *Cluster) lock() *quorum.World {
 	c.mu.Lock()
 	c.world.Advance(time.Now())

@@ -54,8 +54,8 @@ func (c *Cluster) elect(ctx context.Context, id int) error {
 	return context.Cause(ctx)
 }
 
-// promote moves a node one step closer to being the leader, and reports whether the handover is complete. The caller
-// repeats the call until then, with first set only on the first call.
+// promote tries to make a node the leader, without waiting. An election takes time, so call it repeatedly until it
+// returns done. Pass first as true on the first call only.
 func (c *Cluster) promote(id int, first bool) (done bool, err error) {
 	w := c.lock()
 	defer c.unlock()

@@ -54,8 +54,8 @@ func (n *clusterNode) serves() bool {
 	return role.leads() || role.leader != nil
 }
 
-// leaderInfo returns a leader's addresses in the form that a NotHandled reply needs. The result points into a copy of
-// the identity, because a restart overwrites the original.
+// leaderInfo returns a leader's addresses for a reply that redirects the client. It takes n by value because the result
+// points into n. Otherwise, the result would change when the leader restarts and records its addresses again.
 func leaderInfo(n httpapi.Identity) *pb.LeaderInfo {
 	n = n.Advertised()
 	port := func(p int) *int32 {
@@ -128,7 +128,7 @@ func (n *clusterNode) rejection(f *messages.Frame) *pb.NotHandled {
 
 	switch {
 	case field != 0 && !isWrite(f.Command) && n.cluster.cfg.Dialect.rules().ReadsAsLeader(role.state):
-		return nil // some dialects serve reads on a node that has been elected but does not lead yet
+		return nil // in newer versions, an election's winner serves reads even before it takes over
 	case role.leader == nil && needsLeader:
 		return &pb.NotHandled{Reason: pb.NotHandled_NotReady.Enum()}
 	case role.leader != nil && role.state == quorum.ReadOnlyReplica && isWrite(f.Command):
@@ -143,8 +143,8 @@ func (n *clusterNode) rejection(f *messages.Frame) *pb.NotHandled {
 func (n *clusterNode) leaderHint(role *nodeRole) *pb.LeaderInfo {
 	target, ok := n.redirectTarget(role)
 	if !ok {
-		// A test asked for a redirect without a TCP address. Real servers from 20.6 on send only the HTTP address if
-		// the leader has TCP disabled, so we do the same.
+		// RewriteHints lets a test ask for a redirect that has no TCP address. Send only the leader's HTTP address, as
+		// real servers from 20.6 on do when the leader has TCP disabled.
 		return &pb.LeaderInfo{HttpAddress: role.leader.HttpAddress, HttpPort: role.leader.HttpPort}
 	}
 	return leaderInfo(target)

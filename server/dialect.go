@@ -159,10 +159,10 @@ var presets = []struct {
 	{"3.9.4", []int{3, 9, 4}, Dialect394},
 	{"4.1", []int{4, 0, 0}, Dialect41},
 	{"5.0", []int{5, 0, 0}, Dialect50},
-	{"20.10", []int{20, 0, 0}, Dialect20}, // also covers 21.2 and 21.6, which delete streams as 20.10 does
+	{"20.10", []int{20, 0, 0}, Dialect20}, // also 21.2 and 21.6: deletes changed only in 21.10
 	{"21.10", []int{21, 10, 0}, Dialect2110},
 	{"22.6", []int{22, 0, 0}, Dialect226},
-	{"23.10", []int{23, 0, 0}, Dialect2310}, // also covers 23.6, which already rejects anonymous clients
+	{"23.10", []int{23, 0, 0}, Dialect2310}, // from 23.6, the first version to reject anonymous clients
 	{"26.0", []int{25, 0, 0}, Dialect260},   // starts at 25.0, the first release of KurrentDB
 	{"26.1", []int{26, 1, 0}, Dialect261},
 }

@@ -49,9 +49,9 @@ func (s *Server) watchDisk() {
 	}
 }
 
-// saveRemoved rescues the events if the database file was removed or replaced, because only this process can still read
-// them. It saves a copy in the database directory and returns an error that explains what happened. If the file is
-// still in place and complete, it returns nil.
+// saveRemoved checks that the database file is still in place and complete, and returns an error if not. If the file
+// was removed or replaced, it also saves a copy in the database directory. This process still has the old file open, so
+// this is the last chance to rescue its events.
 func (s *Server) saveRemoved() error {
 	if s.disk == nil {
 		return nil
@@ -61,8 +61,8 @@ func (s *Server) saveRemoved() error {
 		return nil
 	}
 
-	// A truncated file is not copied, because this process cannot read the missing events either. The error already
-	// says what to do.
+	// Don't try to save a copy of a truncated file, because the events that were cut off can no longer be read. The
+	// error already tells the user what to do.
 	if errors.Is(err, store.ErrDamaged) {
 		s.log.LogAttrs(context.Background(), slog.LevelError, "shutting down because the database file was truncated", slog.Any("err", err))
 		return err

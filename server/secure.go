@@ -66,9 +66,8 @@ func listenHTTP(cfg *Config) (l net.Listener, url string, err error) {
 	return l, "http://" + address, nil
 }
 
-// withBothProtocols returns a TLS configuration that supports HTTP/2 and HTTP/1.1, and prefers HTTP/2 as a real server
-// does. The order matters because proxies such as Traefik and Caddy offer both, and forward gRPC calls over whichever
-// protocol the server picks.
+// withBothProtocols returns a TLS configuration that supports HTTP/2 and HTTP/1.1. Like a real server, it prefers
+// HTTP/2. Otherwise, proxies such as Traefik and Caddy would forward gRPC calls over HTTP/1.1, which breaks them.
 func withBothProtocols(cfg *tls.Config) *tls.Config {
 	cfg = secure.AtLeast12(cfg)
 	cfg.NextProtos = append([]string{"h2", "http/1.1"}, cfg.NextProtos...)

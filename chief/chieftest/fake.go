@@ -49,7 +49,8 @@ func (f *Fake) Invoke(ctx context.Context, method string, args, reply any, _ ...
 }
 
 func (f *Fake) invoke(ctx context.Context, method string, args, reply any) error {
-	var request chiefpb.ProcessCommandRequest // also decodes a GetState request, which has the same ID field
+	// Decode both kinds of request into this type. That works because both have the entity ID in the same field.
+	var request chiefpb.ProcessCommandRequest
 	if err := convert(args, &request); err != nil {
 		return err
 	}
@@ -85,7 +86,7 @@ func (f *Fake) invoke(ctx context.Context, method string, args, reply any) error
 	if err != nil {
 		return err
 	}
-	// This also works for GetState, whose response has the same fields.
+	// Build the reply from this type for both methods. Their response messages have the same fields.
 	return convert(&chiefpb.ProcessCommandResponse{State: packed, Meta: meta}, reply)
 }
 

@@ -86,7 +86,7 @@ func (e entity) next() *chiefpb.MetaData {
 	}
 }
 
-// apply asks the writer for the state after an event, and returns the updated entity.
+// apply returns the entity as it is after event. The new state comes from writer, which holds the business rules.
 func (e entity) apply(ctx context.Context, writer chief.Writer, event *anypb.Any) (entity, error) {
 	meta := e.next()
 	state, err := writer.HandleEvent(ctx, event, e.state, meta)

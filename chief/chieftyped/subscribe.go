@@ -43,7 +43,8 @@ func (c *Client[S]) Subscribe(ctx context.Context, id string, from uint32, opts 
 		retry := backoff.NewExponentialBackOff(
 			backoff.WithInitialInterval(100*time.Millisecond), backoff.WithMaxInterval(5*time.Second), backoff.WithMaxElapsedTime(0),
 		)
-		// Each retry requests the last delivered revision again. If it differs, a restore has replaced it.
+		// last is the most recently delivered event. Each retry fetches it again and compares the two. A difference
+		// means that the server has lost events, for example by being restored from a backup.
 		var last *chiefpb.Revision
 		err := backoff.Retry(func() error {
 			stream, err := chiefpb.NewSubscriptionServiceClient(c.conn).Subscribe(ctx, &chiefpb.SubscribeRequest{EntityId: id, FromRevision: &from}, opts...)

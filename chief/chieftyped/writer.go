@@ -70,7 +70,7 @@ func (w *Writer[S]) HandleEvent(ctx context.Context, event, state *anypb.Any, me
 	return packed, nil
 }
 
-// decode unpacks a command or event, and the state that accompanies it. what names the message in errors.
+// decode unpacks the message m and the state sent with it. Errors refer to m as what, either "command" or "event".
 func decode[S proto.Message](what string, m, state *anypb.Any) (decoded proto.Message, before S, err error) {
 	if before, err = unpack[S]("state", state); err != nil {
 		return nil, before, err

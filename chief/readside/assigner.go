@@ -17,16 +17,17 @@ import (
 	"github.com/goeventstore/eventstore/listener"
 )
 
-// assigner starts and stops the workers of this process, so that each shard that it owns runs the right job. Only the
-// goroutine of Run uses it.
+// assigner starts and stops this process's workers, one for each shard that the process owns and that has work to do.
+// An assigner is used only by the goroutine that calls Run.
 type assigner struct {
 	*ReadSides
 	logLimit        *throttle.Limiter
 	hasLoggedHalted bool // the startup warnings about paused and stopped shards have been logged
 }
 
-// step updates the workers once, and returns how long to wait before the next update. Only a closed client is fatal.
-// After other errors the workers can safely keep running, because their leases keep other processes off their shards.
+// step starts and stops workers as needed, and returns how long to wait before the next step. It fails only if the
+// client is closed, and logs other errors. The workers can safely keep running then, because each holds a lease that
+// stops other processes from doing the same work.
 func (c *assigner) step(ctx context.Context) (time.Duration, <-chan struct{}, error) {
 	err := c.assign(ctx)
 	if errors.Is(err, eventstore.ErrClosed) {
@@ -44,7 +45,9 @@ func (c *assigner) assign(ctx context.Context) error {
 	defer cancel()
 
 	if _, _, round := c.processes.find(c.cfg.Process); round == 0 || c.processes.currentEpoch() == 0 {
-		return c.processes.lastError() // we have not read the heartbeats yet, or our own heartbeat is overdue
+		// Assign no work until we have read the other processes' heartbeats and our own is up to date. Report why the
+		// heartbeats failed, if they did.
+		return c.processes.lastError()
 	}
 	if err := c.checkpoints.releaseUnused(ctx); err != nil {
 		return err
@@ -57,7 +60,9 @@ func (c *assigner) assign(ctx context.Context) error {
 	if !c.hasJoined(agreed) {
 		agreed, err = c.join(ctx)
 		if err != nil {
-			c.workers.EndAll() // other processes may be running with a different number of shards
+			// Stop all workers. Other processes may be dividing the events into a different number of shards, so both
+			// they and we could handle the same event.
+			c.workers.EndAll()
 			return err
 		}
 	}
@@ -103,7 +108,7 @@ func (c *assigner) logHalted(ctx context.Context, a *agreement) {
 	}
 }
 
-// hasJoined reports whether the shared state already has this process's read sides and its number of shards.
+// hasJoined reports whether a, the state shared by all processes, already matches this process's configuration.
 func (c *assigner) hasJoined(a *agreement) bool {
 	for id := range c.sides {
 		if !c.hasStarted(a, id) {
@@ -113,14 +118,14 @@ func (c *assigner) hasJoined(a *agreement) bool {
 	return a.Shards == c.cfg.Shards
 }
 
-// hasStarted reports whether a read side is registered in the shared state, with the number of shards that this process
-// is configured for.
+// hasStarted reports whether the read side id can run here. For that, the state shared by all processes (a) must list
+// it, and must have the same number of shards as our configuration.
 func (r *ReadSides) hasStarted(a *agreement, id string) bool {
 	return a.Sides[id] != nil && a.Shards == r.cfg.Shards
 }
 
-// join writes this process's read sides and its number of shards to the shared state. While a process with the old
-// number of shards is alive, it leaves the number unchanged and returns an error.
+// join adds this process's read sides and shard count to the state shared by all processes. If a running process still
+// uses the previous shard count, join keeps that count and returns an error.
 func (c *assigner) join(ctx context.Context) (*agreement, error) {
 	var mustWait error
 	a, err := c.control.update(ctx, func(a *agreement) (isChanged bool, _ error) {
@@ -136,7 +141,7 @@ func (c *assigner) join(ctx context.Context) (*agreement, error) {
 			a.Shards, isChanged = c.cfg.Shards, true
 		}
 
-		// Register new read sides even if we must wait, so that compaction keeps their events.
+		// Register new read sides even if they cannot start yet. Otherwise, compaction could remove their events.
 		for id, side := range c.sides {
 			if a.Sides[id] == nil {
 				a.Sides[id], isChanged = new(sideAgreement), true
@@ -150,7 +155,7 @@ func (c *assigner) join(ctx context.Context) (*agreement, error) {
 	return a, cmp.Or(err, mustWait)
 }
 
-// notStarted returns an error that tells an operator why a read side has not started yet.
+// notStarted returns an error that tells an operator why the read side id has not started yet.
 func (r *ReadSides) notStarted(a *agreement, id string) error {
 	if other := r.processes.withShards(a.Shards); a.Shards != r.cfg.Shards && other != "" {
 		return fmt.Errorf("%w: %q is waiting for process %q to exit, which has %d shards instead of %d", errNotStarted, id, other, a.Shards, r.cfg.Shards)
@@ -158,8 +163,8 @@ func (r *ReadSides) notStarted(a *agreement, id string) error {
 	return fmt.Errorf("%w: %q; retry in a moment", errNotStarted, id)
 }
 
-// startNextGeneration prepares the shared state for a new number of shards. The new shards of each read side start
-// where its slowest old shard was, so that no event is missed. If any old shard is paused, all new shards are paused.
+// startNextGeneration gives each read side new shards after the shard count has changed. The new shards all start where
+// the slowest old shard was, so that no event is missed. If any old shard was paused, all new ones are paused.
 func (r *ReadSides) startNextGeneration(ctx context.Context, a *agreement) error {
 	for id, side := range a.Sides {
 		paused, slowest := false, eventstore.End
@@ -197,7 +202,7 @@ func (c *assigner) report(ctx context.Context, err error) {
 	}
 }
 
-// savedCheckpoint returns a shard's stored checkpoint, or the read side's starting position if the shard has none.
+// savedCheckpoint returns the checkpoint stored for s. If there is none, it returns the position where s should start.
 func (r *ReadSides) savedCheckpoint(ctx context.Context, a *agreement, s shard) (eventstore.Checkpoint, error) {
 	at, err := r.checkpoints.Load(ctx, checkpointName(a, s))
 	if errors.Is(err, listener.ErrNoCheckpoint) {
@@ -206,7 +211,7 @@ func (r *ReadSides) savedCheckpoint(ctx context.Context, a *agreement, s shard) 
 	return at, err
 }
 
-// checkpointName returns the name of the checkpoint and the lease of a shard.
+// checkpointName returns the name under which a shard's checkpoint is stored. The shard's lease uses the same name.
 func checkpointName(a *agreement, s shard) string {
 	return layout.CheckpointName(s.side, a.Generation, s.number)
 }

@@ -24,12 +24,12 @@ type checkpoints struct {
 	client    *eventstore.Client
 	prefix    string // a checkpoint's stream is named prefix + the checkpoint's name
 	processes *processes
-	log       *slog.Logger // logs each message once a minute
+	log       *slog.Logger // drops repeats of a message for one minute
 
 	mu         sync.Mutex
 	reserved   map[string]string // maps each lease in use to the component of this process that has reserved it
 	unreleased map[string]bool   // the leases that this process has requested and not yet released
-	checkedOn  map[string]int64  // maps each lease ever requested to the connection on which we last checked its owner
+	checkedOn  map[string]int64  // per lease ever requested, the connection number when we last checked its owner
 }
 
 // These constants name the components of a process that compete for a lease.
@@ -54,8 +54,8 @@ func (c *checkpoints) read(ctx context.Context, name string) (r record, err erro
 	return r, err
 }
 
-// replace stores next as the current record and updates next.version. It fails if the stream is no longer at that
-// version.
+// replace overwrites the named record with next, using optimistic locking. next.version must be the version that the
+// caller has read. On success, it is set to the new version.
 func (c *checkpoints) replace(ctx context.Context, name string, next *record) (err error) {
 	next.version, err = replaceStored(ctx, c.client, c.prefix+name, next.version, "checkpoint", next)
 	return err
@@ -126,7 +126,8 @@ func (c *checkpoints) acquire(ctx context.Context, name, owner string) (*lease, 
 	}
 }
 
-// reserve claims a lease within this process, in memory only. It returns false if another component has the claim.
+// reserve takes an in-memory lock on a lease, so that only one part of this process uses the lease at a time. owner
+// names that part. It returns false if the lock belongs to a different owner.
 func (c *checkpoints) reserve(name, owner string) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -148,8 +149,8 @@ func (c *checkpoints) unreserve(name, owner string) {
 	}
 }
 
-// setUnreleased records whether the event store may list this process as the owner of a lease, in which case we must
-// release the lease later. The caller must have reserved the lease.
+// setUnreleased adds a lease to the list of those that we still have to release, or removes it. Pass true even if it is
+// unclear whether we got the lease. The caller must have called reserve.
 func (c *checkpoints) setUnreleased(name string, mayOwn bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -187,8 +188,8 @@ func (c *checkpoints) releaseUnused(ctx context.Context) error {
 	return nil
 }
 
-// findRestored rechecks the leases that this process once held, after each reconnect. If the server was restored from a
-// backup, it may list this process as their owner again, so they must be released a second time.
+// findRestored looks for leases that we have released, but that a restored backup has given back to us. It marks them
+// to be released again. A restore breaks the connection, so it checks only after a reconnect.
 func (c *checkpoints) findRestored(ctx context.Context) error {
 	connection := connectionOf(c.client)
 	c.mu.Lock()
@@ -217,9 +218,9 @@ func (c *checkpoints) findRestored(ctx context.Context) error {
 	return nil
 }
 
-// free makes sure that the event store does not list this process as the owner of a lease. It writes a new record even
-// if we are not the owner now: an earlier request to acquire the lease may still be in flight, and the write makes the
-// server reject that request.
+// free gives up this process's lease. It rewrites the lease's record even if we are not the owner, to raise the
+// record's version. Otherwise, an old request of ours that is still in flight could pass its version check and take the
+// lease.
 func (c *checkpoints) free(ctx context.Context, name string) error {
 	for {
 		r, err := c.read(ctx, name)
@@ -230,7 +231,7 @@ func (c *checkpoints) free(ctx context.Context, name string) error {
 			r.Lease, r.Owner = uuid.Nil, ""
 		}
 
-		// A conflict may mean that our own delayed request has just acquired the lease, so we retry.
+		// Retry if the record has changed meanwhile. A late request of ours may have made us the owner again.
 		err = c.replace(ctx, name, &r)
 		if !errors.Is(err, eventstore.ErrWrongExpectedVersion) {
 			return err
@@ -238,11 +239,11 @@ func (c *checkpoints) free(ctx context.Context, name string) error {
 	}
 }
 
-// suspectedOwner tracks a lease whose owner may have crashed. We cannot take the lease at once, because the owner may
-// be a new process whose first heartbeat we have not read yet.
+// suspectedOwner tracks our wait for a lease whose owner has sent no heartbeat that we know of. The owner may have
+// crashed, but it may also have only just started, so we cannot take the lease at once.
 type suspectedOwner struct {
 	lease uuid.UUID
-	round int       // the owner is dead if it is still unknown when the count of heartbeat reads reaches this
+	round int       // we stop waiting for the owner's first heartbeat after the poll with this number
 	since time.Time // when this process first saw the lease
 }
 
@@ -250,8 +251,8 @@ type suspectedOwner struct {
 // owner only notices at its next poll that it should hand the shard over.
 const usualHandover = 3 * pollInterval
 
-// tryAcquire makes one attempt to take a lease in the event store. It returns nil and no error if another process holds
-// the lease, or if our own last heartbeat is too old.
+// tryAcquire makes one attempt to take a lease. It returns nil, nil if another process holds the lease. It does the
+// same if our own heartbeat is overdue, because the lease would expire too soon to be of use.
 func (c *checkpoints) tryAcquire(ctx context.Context, name string, suspect *suspectedOwner) (*lease, error) {
 	epoch, self, connection := c.processes.currentEpoch(), c.processes.self.Name, connectionOf(c.client)
 	r, err := c.read(ctx, name)
@@ -262,8 +263,8 @@ func (c *checkpoints) tryAcquire(ctx context.Context, name string, suspect *susp
 	if r.Lease != uuid.Nil && r.Owner != self {
 		isAlive, isDead, round := c.processes.find(r.Owner)
 		if suspect.lease != r.Lease {
-			// Only a heartbeat read that starts after this point can prove the owner dead. One read may already be
-			// running, so wait for two.
+			// Give the owner two more heartbeat polls to show that it is alive. One is not enough, because a poll that
+			// is already running may have missed the owner's first heartbeat.
 			*suspect = suspectedOwner{r.Lease, round + 2, time.Now()}
 		}
 		mayBeNew := !isDead && round < suspect.round
@@ -292,7 +293,7 @@ type lease struct {
 	*checkpoints
 	name      string
 	component string // the component of this process that holds the lease
-	epoch     int    // a number that changes if this process seems dead; the lease is valid only while it is unchanged
+	epoch     int    // changes if our heartbeats lapse; this lease is then lost, as others may have taken it
 
 	connection int64 // the number of the client connection on which the lease was acquired
 

@@ -12,8 +12,8 @@ import (
 	"github.com/goeventstore/eventstore/internal/base/pause"
 )
 
-// control reads and updates the state that all processes share, such as which shards are paused. The current state is
-// the last event of the control stream.
+// control stores the state that all running instances of the service share, such as which shards are paused. Each
+// update appends the whole state to one stream, so the last event there is current.
 type control struct {
 	client *eventstore.Client
 	stream string
@@ -32,7 +32,7 @@ type agreement struct {
 	version eventstore.ExpectedVersion
 }
 
-// sideAgreement is the state of one read side that all processes share.
+// sideAgreement is the stored state of one read side. All processes share it.
 type sideAgreement struct {
 	// From is where a shard starts reading if it has no checkpoint yet.
 	From eventstore.Checkpoint `json:"from"`

@@ -38,7 +38,7 @@ func (r *ReadSides) Forget(ctx context.Context, id string) error {
 		return err
 	}
 
-	// Delete the read side's data before unregistering it, so that Forget can be repeated after an error.
+	// Delete the data first, and the ID last. Otherwise, a retry after an error would fail with "unknown ID".
 	if err := r.dropSkipped(ctx, id); err != nil {
 		return err
 	}
@@ -55,14 +55,14 @@ func (r *ReadSides) Forget(ctx context.Context, id string) error {
 	return err
 }
 
-// waitUntilUnused waits until no live process has the read side configured. It returns ErrInUse as soon as a process
-// that has the read side sends a new heartbeat.
+// waitUntilUnused waits until every process that was running the read side has exited or timed out. A new heartbeat
+// from such a process proves that it is still running, so the wait then fails with ErrInUse.
 func (r *ReadSides) waitUntilUnused(ctx context.Context, id string) error {
 	if r.cfg.Exclusive {
 		return nil
 	}
 
-	users := make(map[string]time.Time) // the last heartbeat of each process with this read side, in server time
+	users := make(map[string]time.Time) // for each process that runs id, the server time of its last heartbeat
 	var newest time.Time
 	next, start := int64(0), time.Now()
 	for isFirst := true; ; isFirst = false {
@@ -98,8 +98,9 @@ func (r *ReadSides) waitUntilUnused(ctx context.Context, id string) error {
 	}
 }
 
-// dropSkipped clears a read side's list of skipped events. It first tells compaction to keep all events until the read
-// side is restarted or removed. Otherwise, compaction could remove skipped events that a restart must redeliver.
+// dropSkipped clears the list of events that a read side has skipped, before it is restarted or removed. That list
+// protects the events from compaction, and a restart still needs them. So it first tells compaction to keep everything
+// until the restart or removal.
 func (r *ReadSides) dropSkipped(ctx context.Context, id string) error {
 	last, err := r.client.LastEvent(ctx, r.skippedStream(id), eventstore.RawLinks(), eventstore.RequireLeader(true))
 	if errors.Is(err, eventstore.ErrStreamNotFound) || errors.Is(err, eventstore.ErrEventNotFound) {

@@ -39,7 +39,8 @@ func Import(ctx context.Context, client *eventstore.Client, cfg Config, sides ma
 		return nil, err
 	}
 
-	// Store the number of shards first, so that each checkpoint we write is valid even if Import is interrupted.
+	// Store the shard count before any checkpoint, because a checkpoint is only valid for one shard count. Otherwise,
+	// an interrupted import could leave checkpoints that do not match the stored count.
 	a, err := r.control.update(ctx, func(a *agreement) (bool, error) {
 		isInUse := a.Shards != 0 && hasRun
 		if len(sides) == 0 || a.Shards == r.cfg.Shards || isInUse {
@@ -61,7 +62,7 @@ func Import(ctx context.Context, client *eventstore.Client, cfg Config, sides ma
 		if sides[id] != nil || hasRun {
 			continue
 		}
-		// The other system no longer has any progress for this read side, so reset it to the first event.
+		// This read side is already stored, but missing from this import. Reset it to the first event.
 		shards := make([]ImportedShard, a.Shards)
 		for number := range shards {
 			shards[number].Paused = a.of(shard{id, number}).Paused
@@ -82,8 +83,8 @@ func Import(ctx context.Context, client *eventstore.Client, cfg Config, sides ma
 	return unchanged, nil
 }
 
-// hasRun reports whether any process may have delivered events to a read handler. It returns false if no process has
-// ever started, or if the last process exited before the service stored its first event.
+// hasRun reports whether any process may ever have delivered an event to a handler. A process that exited before the
+// first event was stored does not count, because it had nothing to deliver.
 func (r *ReadSides) hasRun(ctx context.Context) (bool, error) {
 	last, err := r.client.ReadEvent(ctx, r.processes.stream, eventstore.End, eventstore.RawLinks(), eventstore.RequireLeader(true))
 	if errors.Is(err, eventstore.ErrStreamNotFound) {
@@ -105,8 +106,8 @@ func (r *ReadSides) hasRun(ctx context.Context) (bool, error) {
 	return false, nil
 }
 
-// importSide stores the checkpoints and paused states of one read side. It registers the read side last, so that after
-// an interruption the next Import still treats it as new.
+// importSide stores the checkpoints and paused states of one read side. It registers the ID last, because a later
+// import may skip registered IDs. An interrupted import would then never be completed.
 func (r *ReadSides) importSide(ctx context.Context, before *agreement, id string, shards []ImportedShard) error {
 	for number, s := range shards {
 		if err := r.checkpoints.Save(ctx, checkpointName(before, shard{id, number}), s.From); err != nil {

@@ -23,5 +23,5 @@ func replaceStored(
 	return result.Last, nil
 }
 
-// keptValues is how many events we keep ($maxCount) in a stream where only the last event matters.
+// keptValues is the $maxCount of streams that get a new event for each update of a value. Older events are deleted.
 const keptValues = 10

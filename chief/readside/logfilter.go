@@ -10,8 +10,8 @@ import (
 	"github.com/goeventstore/eventstore/internal/base/throttle"
 )
 
-// logFilter is a log handler that keeps the listeners from flooding the client's log. A process has a listener for each
-// shard, and they tend to hit the same problem at once, so each distinct warning is logged only once a minute.
+// logFilter is the log handler of the shards' listeners. It lets each distinct warning through only once a minute. All
+// shards tend to hit the same problem at the same time, and would otherwise flood the log.
 type logFilter struct {
 	slog.Handler
 	limit *throttle.Limiter // limits each kind of problem separately

@@ -50,8 +50,8 @@ func (r *ReadSides) shards(id string, number int) ([]shard, error) {
 	return all, nil
 }
 
-// change applies an operator's command to the stored state of the given shards, where every process will see it. The
-// shards must belong to one read side.
+// change applies an operator's command, such as a pause, to the stored state of the given shards. Every process will
+// see the result. All the shards must belong to the same read side.
 func (r *ReadSides) change(ctx context.Context, shards []shard, change func(*sideAgreement, *shardAgreement)) (*agreement, error) {
 	defer r.workers.Wake()
 	return r.update(ctx, func(a *agreement) (bool, error) {
@@ -127,7 +127,8 @@ func (r *ReadSides) MoveToEnd(ctx context.Context, id string, number int) error 
 	return r.move(ctx, id, number, func(_ *sideAgreement, state *shardAgreement) { state.Restart, state.End = false, true })
 }
 
-// move stores a request to move the checkpoints of the selected shards, and waits until it has been carried out.
+// move asks the processes that run the selected shards to move their checkpoints to the start or the end, and waits
+// until they have done so. The change function says which of the two.
 func (r *ReadSides) move(ctx context.Context, id string, number int, change func(*sideAgreement, *shardAgreement)) error {
 	shards, err := r.shards(id, number)
 	if err != nil {

@@ -23,7 +23,7 @@ type processes struct {
 	ttl    time.Duration
 	self   process
 
-	isExclusive bool // treat all other processes as dead, because the user promises that none is running
+	isExclusive bool // set by Config.Exclusive: assume that no other process is running
 
 	// Only the code that sends and reads heartbeats uses these fields, so they need no lock.
 	next      int64     // the event number of the next heartbeat to read
@@ -35,8 +35,8 @@ type processes struct {
 	dead       map[string]bool // the processes that have exited or stopped sending heartbeats
 	err        error           // why the last attempt to send and read heartbeats failed, or nil
 	rounds     int             // how often the heartbeats have been read successfully
-	epoch      int             // increases each time this process comes alive: at startup, and after it seemed dead
-	aliveUntil time.Time       // no other process considers this process dead before this time
+	epoch      int             // increases at our first heartbeat, and whenever our heartbeats resume too late
+	aliveUntil time.Time       // when our last heartbeat expires; until then, the others consider us alive
 }
 
 // process is the JSON payload of a heartbeat. It describes the process that sent it.
@@ -71,9 +71,9 @@ func (p *processes) run(ctx context.Context, notify func()) {
 	}
 }
 
-// logWaits logs the processes that may have crashed, to explain why their shards are not running. At startup it logs
-// all other processes, because a process that has just crashed still looks alive. Later it logs only processes whose
-// heartbeat is overdue.
+// logWaits logs the other processes that may have crashed, to tell the operator why their work is on hold. Normally,
+// these are the ones with an overdue heartbeat. At startup it logs all of them, because one may be our own crashed
+// predecessor, whose last heartbeat is still fresh.
 func (p *processes) logWaits(ctx context.Context) {
 	var others []process
 	p.mu.Lock()
@@ -164,7 +164,7 @@ func (p *processes) refresh(ctx context.Context) (changed bool, err error) {
 		}
 	}
 	if len(p.dead) > 10_000 {
-		clear(p.dead) // this is safe: taking over a lease from an unknown process is only a little slower
+		clear(p.dead) // limit memory use; at worst, we wait a bit longer for a forgotten process's lease
 	}
 	return changed, nil
 }
@@ -191,9 +191,8 @@ func (p *processes) sendHeartbeat(ctx context.Context, ended bool) error {
 	return nil
 }
 
-// currentEpoch returns this process's liveness epoch, a number that changes whenever other processes may have
-// considered it dead. It returns 0 if the last heartbeat expires in less than half of the ttl, because leases are then
-// unsafe to use.
+// currentEpoch returns a number that changes whenever our heartbeats have lapsed, so that others may have taken our
+// leases. It returns 0 if our leases have less than half of the ttl left, which is too little to start work safely.
 func (p *processes) currentEpoch() int {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -212,7 +211,7 @@ func (p *processes) find(name string) (isAlive, isDead bool, round int) {
 	return isAlive, p.dead[name] || p.isPresumedDead(name), p.rounds
 }
 
-// isPresumedDead reports whether the named process must be dead, because the user promises that only this process runs.
+// isPresumedDead reports whether to treat a process as dead without waiting. In exclusive mode, all but ours are.
 func (p *processes) isPresumedDead(name string) bool { return p.isExclusive && name != p.self.Name }
 
 // owners returns the name of the process that should run each shard of a read side, or "" if no process can.
@@ -228,7 +227,7 @@ func (p *processes) owners(side string) []string {
 	}
 	slices.Sort(names)
 
-	// The plan ignores which shards each process is running now, so that it matches what earlier releases compute.
+	// Assign the shards from scratch, ignoring who runs them now. Older releases do that, and all processes must agree.
 	owners := make([]string, p.self.Shards)
 	for i, shards := range shares.Plan(p.self.Shards, make([][]int, len(names))) {
 		for _, number := range shards {

@@ -13,28 +13,30 @@ import (
 	"github.com/goeventstore/eventstore/subscription"
 )
 
-// This file keeps the checkpoints valid when the server is restored from a backup.
+// This file lets the workers recover without an operator when the server is restored from a backup.
 //
-// A restore can happen during any reconnect. A worker's listener detects it and skips no events, but the read side must
-// also recover without an operator. A checkpoint in the backup is always valid, because it was stored after its events.
-// So a worker never overwrites that checkpoint with a position from the lost history, and a new worker resumes from it.
+// A restore can happen during any reconnect. The worker's listener detects it and skips no events, but its position may
+// point to events that no longer exist. The checkpoint in the backup is still valid, because it was stored after its
+// events. So a worker must never overwrite that checkpoint with a lost position. Instead it stops, and a new worker
+// resumes from the checkpoint.
 
 // connectionOf returns a number that changes when the client loses its connection.
 func connectionOf(c *eventstore.Client) int64 { return c.Transport().Connection() }
 
 func (w *worker) hasReconnected() bool { return connectionOf(w.client) != w.lease.connection }
 
-// onNotice stops the worker after a reconnect, because a restored server may no longer have the worker's lease.
+// onNotice stops the worker after a reconnect, so that a new worker acquires the lease afresh. The server may have been
+// restored from a backup in the meantime, which could have erased our lease.
 func (w *worker) onNotice(n subscription.Notice) {
-	// Let the worker catch up first. An oversized page also closes the connection, and a new worker would request the
-	// same page again.
+	// Do not stop while the subscription is still catching up. The connection may have dropped because a page of events
+	// was too large. A new worker would request the same page, and lose the connection again.
 	if n.Kind != subscription.NoticeFellBehind && n.Kind != subscription.NoticeResubscribed && w.hasReconnected() {
 		w.cancel()
 	}
 }
 
-// shardStore is the checkpoint store of a shard's listener. All listeners of a read side share one name, so that any of
-// them can replay all skipped events. This store maps that name to the shard's own checkpoint.
+// shardStore gives each shard its own checkpoint, although all shards ask for it by the same name. They share that name
+// because skipped events are recorded under it, and any shard must be able to replay them all.
 type shardStore struct {
 	stores.Shard
 	w *worker
@@ -64,7 +66,7 @@ func (s shardStore) Acquire(ctx context.Context, name, owner string, _ time.Dura
 	return shardLease{l, s.w}, nil
 }
 
-// shardLease wraps a worker's lease to avoid saving checkpoints that are unnecessary, or invalid after a restore.
+// shardLease is a lease whose Save method drops checkpoints that are redundant, or that point to lost events.
 type shardLease struct {
 	*lease
 	w *worker
@@ -94,8 +96,8 @@ func (l shardLease) Save(ctx context.Context, name string, at eventstore.Checkpo
 		return err
 	}
 
-	// The client reconnected during the save, so the write may have reached a restored server. Undo the write unless
-	// the server has the events before the checkpoint.
+	// We reconnected during the save, and the server may have been restored from a backup in between. Our checkpoint
+	// could then point to events that the server has lost. If so, or if we cannot tell, put the previous one back.
 	ok, err := l.w.isInHistory(ctx, fingerprint)
 	if ok {
 		return nil
@@ -107,11 +109,11 @@ func (l shardLease) Save(ctx context.Context, name string, at eventstore.Checkpo
 	return cmp.Or(undoErr, err)
 }
 
-// undoTimeout limits the attempt to put back the previous checkpoint after an invalid checkpoint was saved.
+// undoTimeout is the timeout for rolling back a checkpoint that turns out to point to events that the server has lost.
 const undoTimeout = 5 * time.Second
 
-// isInHistory reports whether the server still has the event that a fingerprint identifies. If not, it stops the
-// worker, so that a new worker starts from the checkpoint that the server has.
+// isInHistory reports whether the server still has the given event, which a restored backup may lack. If the event is
+// lost, so is this worker's position. It then stops the worker, and a new one resumes from the stored checkpoint.
 func (w *worker) isInHistory(ctx context.Context, fingerprint history.Fingerprint) (bool, error) {
 	all := history.Stream{Client: w.client, Name: eventstore.AllStreams, Options: []eventstore.CallOption{eventstore.RequireLeader(true)}}
 	switch result, err := all.Check(ctx, fingerprint); {
@@ -125,12 +127,12 @@ func (w *worker) isInHistory(ctx context.Context, fingerprint history.Fingerprin
 	return false, nil
 }
 
-// idleDistance is how far the log position may advance before a shard saves a checkpoint, if the service has no new
-// events. It limits how much of the log the shard rereads after a restart.
+// idleDistance is how many bytes of unrelated events we read past before we save a checkpoint anyway. It limits how
+// much of the log we must reread after a restart.
 const idleDistance = 1 << 20
 
-// isIdle reports whether saving a checkpoint is unnecessary, because the service has no new events and the position has
-// hardly moved. Each save itself advances the log, so without this check the shards would keep saving forever.
+// isIdle reports whether we can skip saving the checkpoint at, because only a few unrelated events follow saved. Each
+// save adds an event to the log, so without this check, every save would trigger another.
 func (w *worker) isIdle(saved, at eventstore.Checkpoint) bool {
 	return !ordering.Before(saved, w.seen) && offsetOf(at) < offsetOf(saved)+idleDistance
 }

@@ -264,8 +264,8 @@ func (r *ReadSides) Run(ctx context.Context) error {
 	return closed
 }
 
-// runFanout keeps the shared subscription to live events running until ctx is done. It ignores errors, because the
-// shards then read the events themselves and report any problem.
+// runFanout runs the one subscription that feeds new events to all shards, until ctx is done. It retries without
+// reporting errors. While it is down, each shard reads for itself and reports its own errors.
 func (r *ReadSides) runFanout(ctx context.Context) {
 	for ctx.Err() == nil {
 		run, stop := context.WithCancel(ctx)

@@ -61,9 +61,9 @@ var grpcErrorPrefixes = []string{
 	"grpc: ", "transport: ", "stream terminated by RST_STREAM", "server closed the stream", "cardinality violation", "unexpected EOF",
 }
 
-// unavailableUnlessFromHandler changes the code of a gRPC error to UNAVAILABLE if the error did not come from the
-// handler, so that the event is retried. UNKNOWN and INTERNAL usually mean an exception in the handler, but gRPC also
-// uses them for a proxy's error page and for a broken reply.
+// unavailableUnlessFromHandler turns a transport failure into UNAVAILABLE, so that the event is retried. gRPC reports a
+// proxy's error page or a broken reply as UNKNOWN or INTERNAL, just like an exception in the remote handler. We blame
+// the handler only if a gRPC server has replied, and the message is not one of gRPC's own.
 func unavailableUnlessFromHandler(err error, hasReplied bool) error {
 	s := status.Convert(err)
 	if s.Code() != codes.Unknown && s.Code() != codes.Internal {

@@ -36,8 +36,8 @@ func (a *appendEvents) Validate() error {
 	}
 
 	expected := "any"
-	// With --events, expect a new stream by default. Under "any", servers detect duplicates only among recent IDs, so
-	// running the command twice could store the events twice.
+	// With --events, the input has its own event IDs. Require a new stream by default, so that a second run cannot
+	// store the events twice. With "any", servers detect duplicates only among recent IDs.
 	if a.Events {
 		expected = "none"
 	}
@@ -110,8 +110,9 @@ func (a *appendEvents) Run(ctx context.Context, std stdio) error {
 				return fmt.Errorf("line %d: %w", n, err)
 			}
 
-			// If the event number has not advanced, the event was not stored. This happens with expected version Any,
-			// where servers treat a known event ID as a retry.
+			// Fail if the server has silently dropped this event as a duplicate ID, which it can do with
+			// --expected=any. It then returns the number of the earlier event, so the number is no higher than for the
+			// previous line.
 			if written.Last <= last && a.Events {
 				return reject(fmt.Errorf("line %d was not stored because event %d has the same ID: to store it anyway, pass a different --expected", n, written.Last))
 			}

@@ -108,8 +108,8 @@ func (b *backup) download(ctx context.Context, std stdio, to io.Writer) (size in
 	return 0, fmt.Errorf("the server responded with %s: %s", reply.Status, strings.TrimSpace(string(reason)))
 }
 
-// askByNameOrAddress sends r, which must have no body. If the status is 400, it retries with the server's IP address in
-// the Host header, because the embedded server rejects host names that it does not recognize with that status.
+// askByNameOrAddress sends r, which must have no body. After status 400, it retries with the server's IP address in the
+// Host header. The embedded server answers 400 when it does not recognize the host name.
 func askByNameOrAddress(transport *http.Transport, r *http.Request) (*http.Response, error) {
 	byAddress := r.Clone(r.Context())
 	trace := &httptrace.ClientTrace{GotConn: func(c httptrace.GotConnInfo) { byAddress.Host = c.Conn.RemoteAddr().String() }}

@@ -34,7 +34,7 @@ type contexts struct {
 // contextName matches valid context names. It never matches a connection string, so one flag can accept both.
 var contextName = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9_-]{0,63}$`)
 
-// savedContext is the JSON content of a context's file.
+// savedContext holds the connection settings that the user has saved under a name. It is stored as a JSON file.
 type savedContext struct {
 	Target   string `json:"target"` // connection string with the password removed
 	Password string `json:"password,omitempty"`

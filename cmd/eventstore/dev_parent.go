@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-// The dev command must exit and remove its certificate no matter what happens to its parent process.
+// This file lets "eventstore dev" shut down cleanly, and delete its temporary TLS certificate, if its parent dies.
 
 // untilParentExits returns a context that is canceled when the terminal hangs up or, if withStdin is set, when in
 // reaches EOF. The caller must call stop.

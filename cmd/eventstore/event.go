@@ -17,8 +17,8 @@ import (
 
 // eventLine is an event as the CLI prints it: one line of JSON from which the original bytes can be restored.
 //
-// Data and metadata that are not JSON go in the Base64 fields. If printing JSON on one line changes its bytes, the Text
-// fields also hold the original. They also hold a JSON null, because a null field alone is read as absent.
+// JSON data goes in Data, and other data in DataBase64. DataText adds an exact copy where Data is not enough: for JSON
+// that we had to reformat, and for null, which would read as "no data". Metadata works the same way.
 type eventLine struct {
 	Stream         string          `json:"stream"`
 	Number         int64           `json:"number"`
@@ -77,11 +77,11 @@ func (l *eventLine) eventData() (e eventstore.EventData, err error) {
 	return e, err
 }
 
-// splitBytes chooses how to print an event's data or metadata without losing bytes. If mayBeJSON is set, valid JSON is
-// returned as value, unless it is nested too deeply. Anything else is returned as binary. text holds the original if it
-// could not be restored from value alone.
+// splitBytes prepares an event's data or metadata for printing, without losing bytes. If mayBeJSON is set, it returns
+// valid JSON in value, on one line. If that loses anything, it also returns an exact copy in text. Everything else is
+// returned in binary, including JSON that is nested too deeply.
 func splitBytes(b []byte, mayBeJSON bool) (value json.RawMessage, text string, binary []byte) {
-	const maxDepth = 10000 // nesting limit of encoding/json; the enclosing line uses up one level
+	const maxDepth = 10000 // encoding/json's nesting limit; we print b inside an object, which adds a level
 	if !mayBeJSON || !utf8.Valid(b) {
 		return nil, "", b
 	}
@@ -100,8 +100,8 @@ func splitBytes(b []byte, mayBeJSON bool) (value json.RawMessage, text string, b
 // missing field.
 func isGiven(value json.RawMessage) bool { return value != nil && string(value) != "null" }
 
-// joinBytes restores an event's original data or metadata from its printed fields, reversing splitBytes. If the user
-// has edited value, then text is stale and is ignored.
+// joinBytes reverses splitBytes: it restores an event's data or metadata from its printed form. It prefers text, the
+// exact copy, to value, the readable JSON. But if the user has edited value, the edit wins.
 func joinBytes(name string, value json.RawMessage, text string, binary []byte) ([]byte, error) {
 	if !isGiven(value) {
 		value = nil

@@ -38,8 +38,8 @@ func sameTree(original, value any) bool {
 	return original == value
 }
 
-// sameNumber reports whether value is the same number as original, or exactly original rounded to a float64. Any other
-// digits mean that the user edited the number, even if both parse to the same float64.
+// sameNumber reports whether a JSON number is unedited. It allows for formatters, which may rewrite 1.50 as 1.5 or
+// round to a float64. It also compares the digits, because a user's edit can be too small to change the float64.
 func sameNumber(original, value json.Number) bool {
 	a, errA := original.Float64()
 	b, errB := value.Float64()

@@ -67,8 +67,8 @@ func isLocal(host string) bool {
 	return strings.EqualFold(host, "localhost") || net.ParseIP(host).IsLoopback()
 }
 
-// checkPasswords returns an error if other machines could connect while the --db directory still has a default
-// password. It does nothing with --insecure.
+// checkPasswords refuses to expose a database to the network while its admin or ops user has the default password.
+// --insecure disables this check.
 func (s *serve) checkPasswords(ctx context.Context, std stdio) (err error) {
 	exposed := false
 	for _, l := range s.listeners() {

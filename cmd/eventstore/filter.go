@@ -48,7 +48,7 @@ type view struct {
 	output `embed:""`
 }
 
-// source describes which events read or tail prints: a stream, and the filters to apply to it.
+// source says which events the "read" and "tail" commands print: a stream, and the filters to apply to it.
 type source struct {
 	stream string
 	where  eventstore.Filter // server-side filter, only for $all; may be zero
@@ -57,7 +57,8 @@ type source struct {
 	noLinks, noSystem bool
 }
 
-// source combines a stream name with the filter flags. An index is read as $all, with the index name as the filter.
+// source turns a stream name and the filter flags into a description of what to read. The name may also be one of the
+// server's secondary indexes ($idx-...). The server offers those only as a filter on $all.
 func (v *view) source(stream string) source {
 	s := source{stream: stream, local: v.filter(), noLinks: v.NoLinks, noSystem: v.NoSystem}
 	switch {
@@ -72,8 +73,8 @@ func (v *view) source(stream string) source {
 	return s
 }
 
-// dropsLinks reports whether the flags exclude every link in $all, so that links need not be resolved. Resolving them
-// can fail: servers up to 5.0 reject a whole page if the user may not read one link's target.
+// dropsLinks reports whether we read $all and will print no link events. We then do not ask the server to resolve
+// links, which can fail. Servers up to 5.0 reject a whole page if the user may not read one link's target.
 func (s source) dropsLinks() bool {
 	return s.stream == eventstore.AllStreams && (s.noLinks || s.noSystem)
 }
@@ -86,8 +87,8 @@ func (s source) matches(e *eventstore.ResolvedEvent) bool {
 		return false
 	}
 
-	// Outside $all, apply --no-system to the link's target. Otherwise, it would hide everything in a stream such as
-	// $ce-account.
+	// For --no-system, judge a link by the event that it points to, except in $all. Links are system events themselves,
+	// so a stream of links such as $ce-account would otherwise appear empty.
 	subject := printedEvent(e)
 	if e.All {
 		subject = e.Original()

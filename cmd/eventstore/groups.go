@@ -40,10 +40,10 @@ func (g *oneGroup) String() string { return fmt.Sprintf("the group %q of %q", g.
 // without that connection.
 const tcpTimeout = 2 * time.Second
 
-// withGroups calls f with an HTTP client for the leader that can also read the internal streams of groups.
+// withGroups calls f with an admin client for the leader, which can also read the internal streams of groups.
 //
-// Servers before version 20 need TCP for those reads, and the HTTP client cannot derive the TCP address from --http. In
-// that case, withGroups opens the connection for it, if possible.
+// On servers before version 20, those reads need a TCP connection. The admin client cannot work out the TCP address
+// from --http, so withGroups tries to open that connection itself.
 func (c *httpConnection) withGroups(ctx context.Context, std stdio, f func(*admin.Admin) error) error {
 	return c.withLeader(ctx, std, func(a *admin.Admin) error {
 		// If the user gave only --http, do not connect to the default address. It may belong to a different server.

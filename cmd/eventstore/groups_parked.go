@@ -100,11 +100,11 @@ func (l *listParked) printReasons(ctx context.Context, std stdio, a *admin.Admin
 	return messages, printRows(l.output, std, rows...)
 }
 
-// countUpTo counts the parked messages up to and including the parked number last. It fails if no parked message has
-// that number.
+// countUpTo counts the group's parked (dead-letter) messages whose number is <= last. It fails if none of them has
+// exactly that number.
 func (g *oneGroup) countUpTo(ctx context.Context, a *admin.Admin, last int64) (int64, error) {
-	// The order of these two requests matters. If a message is parked between them, the count comes out too high, but
-	// never too low.
+	// Fetch the newest message first, and the total second. If a message is parked in between, our result is one too
+	// high. In the opposite order it would be too low, and leave out a message that the user asked for.
 	newest, err := a.Parked(ctx, g.Stream, g.Group, 1)
 	if err != nil {
 		return 0, err

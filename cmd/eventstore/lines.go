@@ -216,7 +216,7 @@ func readLines(ctx context.Context, r io.Reader, arrays bool) <-chan inputLine {
 			if err == nil {
 				value, err = reader.next()
 			}
-			if errors.Is(err, io.EOF) && u.ignored > 0 { // fail, because the skipped bytes may be events
+			if errors.Is(err, io.EOF) && u.ignored > 0 { // don't silently ignore trailing data, which may hold events
 				err = fmt.Errorf("%s after the end of the gzip or tar data cannot be read", counted(u.ignored, "byte"))
 			}
 

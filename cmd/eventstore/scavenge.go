@@ -61,7 +61,7 @@ func (s *scavenge) Run(ctx context.Context, std stdio) error {
 			Seconds float64 `json:"seconds"`
 			Saved   int64   `json:"removedBytes"`
 		}{"done", result.Took.Seconds(), result.Saved})
-	}, eventstore.WithRequireLeader(false)) // otherwise, counting events would move the client to the leader
+	}, eventstore.WithRequireLeader(false)) // stay on the node to be scavenged, rather than switch to the leader
 }
 
 // amount returns the part of the confirmation prompt that says how many events the scavenge can remove.

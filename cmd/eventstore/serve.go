@@ -53,7 +53,7 @@ func (*serve) Help() string {
 // maxNodes is the largest value that --cluster accepts.
 const maxNodes = 9
 
-// defaultSecure is the default for --secure. It applies when the server has a certificate but --tcp does not use TLS.
+// defaultSecure is the default address of the separate TLS port for TCP clients, which --secure sets.
 const defaultSecure = "127.0.0.1:1115"
 
 // Validate is called by kong, which reports any error as a usage error.

@@ -39,8 +39,8 @@ func (s *serve) logAccess(ctx context.Context, log *slog.Logger, secure *tls.Con
 	}
 }
 
-// officialTarget returns a connection string with which official clients can use the nodes, or else advice on what
-// those clients need. Neither result contains a password.
+// officialTarget returns a connection string for this server that works in the official KurrentDB client libraries. If
+// it can't build one, it returns a hint for the user instead. Neither result contains a password.
 func (s *serve) officialTarget(nodes []string, secure *tls.Config) (target, advice string) {
 	host, port, _ := net.SplitHostPort(nodes[0])
 	gossiped := host // in a cluster, clients connect to the host that gossip advertises
@@ -73,8 +73,8 @@ func (s *serve) officialTarget(nodes []string, secure *tls.Config) (target, advi
 // official clients differ in how they unescape.
 var plainPath = regexp.MustCompile(`^[\w./:~-]+$`)
 
-// caFile returns the path of --tls-cert if every official client can use that file as its tlsCAFile for these
-// hosts. Otherwise, it returns "".
+// caFile returns the path of the server's certificate, if clients can use that same file as their trusted root. It must
+// be self-signed, valid for all of hosts, and accepted by every official client. Otherwise, caFile returns "".
 func (s *serve) caFile(secure *tls.Config, hosts ...string) string {
 	// The file must be plain PEM, because official clients cannot read other encodings, such as UTF-16.
 	if secure == nil || s.Generate || !pemfile.IsPlain(s.TLSCert) {

@@ -12,8 +12,8 @@ import (
 	"github.com/goeventstore/eventstore/internal/protocol/gossipdoc"
 )
 
-// leaderlessTimeout is how long to wait for the other nodes after one node reports that there is no leader. If the
-// report is right, most nodes are down, and waiting for them would use up the timeout of the whole check.
+// leaderlessTimeout is how long we wait for the other nodes once one has said that the cluster has no leader. It is
+// short because a cluster without a leader has probably lost most of its nodes, and those will never answer.
 const leaderlessTimeout = 500 * time.Millisecond
 
 // probeResult is the result of probing one seed node's HTTP API.

@@ -43,8 +43,8 @@ type readerFunc func([]byte) (int, error)
 
 func (f readerFunc) Read(b []byte) (int, error) { return f(b) }
 
-// buffered wraps r in a buffered reader that fails once the context is done, and keeps returning its first error. Every
-// layer needs this check, because one read of compressed data can expand into a lot of work for the next layer.
+// buffered returns a buffered reader for r that fails once the context is done. Its first error is permanent. Use it
+// after every step of unpacking, because a little compressed input can keep the next step busy for a long time.
 func (u *unpacker) buffered(r io.Reader) *bufio.Reader {
 	var err error
 	return bufio.NewReaderSize(readerFunc(func(b []byte) (n int, _ error) {
@@ -58,8 +58,8 @@ func (u *unpacker) buffered(r io.Reader) *bufio.Reader {
 	}), 64<<10)
 }
 
-// text returns the plain text in r. It unpacks gzip and tar, and converts UTF-16 that starts with a byte-order mark. It
-// waits for at most the first line of input.
+// text returns the plain text in r. It unpacks gzip and tar, and converts UTF-16 that starts with a byte-order mark. To
+// detect the format, it looks no further than the first line, so that it does not hang on interactive input.
 func (u *unpacker) text(r io.Reader) (*bufio.Reader, error) {
 	for range maxPacking + 1 {
 		in := u.buffered(r)
@@ -183,7 +183,7 @@ func packingError(layer string, err error) error {
 	case errors.Is(err, io.ErrUnexpectedEOF):
 		return fmt.Errorf("the %s is truncated: copy or create it again", layer)
 	case errors.Is(err, gzip.ErrChecksum), errors.Is(err, gzip.ErrHeader), errors.Is(err, tar.ErrHeader), errors.As(err, new(flate.CorruptInputError)):
-		// Do not wrap with %w, or an inner layer would match the error and rewrite it again.
+		// Don't use %w. In a .tar.gz file, a gzip error comes here twice, and would be blamed on the tar archive too.
 		return fmt.Errorf("the %s is corrupt: %s", layer, err.Error())
 	}
 	return err

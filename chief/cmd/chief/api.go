@@ -93,8 +93,8 @@ func (l *listeners) close() {
 // that streams health updates would block shutdown forever.
 const stopTimeout = time.Second
 
-// maxCommand is the size limit for incoming gRPC requests, and equals gRPC's default. The limit is raised if the
-// settings allow larger entity states.
+// maxCommand is the default size limit for an incoming gRPC request, the same as in gRPC itself. The server uses a
+// higher limit if it is configured to store larger states.
 const maxCommand = 4 << 20
 
 // api holds the gRPC and HTTP servers that clients call.
@@ -145,8 +145,8 @@ func newGRPCServer(state *health.Server, security *tls.Config, options []grpc.Se
 	return s
 }
 
-// onlyReflection is a registrar that drops every service except gRPC reflection. The manager port uses it to get
-// chief's reflection, which also describes the admin services, without accepting commands.
+// onlyReflection registers the gRPC reflection service and ignores all other services. This gives the manager port
+// chief's reflection, which also describes the admin services, without accepting commands there.
 type onlyReflection struct{ server *grpc.Server }
 
 // RegisterService implements grpc.ServiceRegistrar.

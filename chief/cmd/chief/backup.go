@@ -21,8 +21,8 @@ import (
 	"github.com/goeventstore/eventstore/server"
 )
 
-// folderService names the gRPC service that backs up and scavenges the directory of chief serve --db. Its only clients
-// are chief backup and chief scavenge.
+// folderService is the name of the gRPC service that backs up and scavenges the embedded database. Only the commands
+// "chief backup" and "chief scavenge" call it.
 //
 // Both methods take an empty request. Backup replies with a stream of BytesValue chunks. Scavenge replies with the
 // number of removed bytes as an Int64Value.

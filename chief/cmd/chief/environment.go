@@ -53,7 +53,7 @@ func cleanProcessVariables() error {
 		given, _, _ := strings.Cut(pair, "=")
 		name := strings.TrimFunc(given, invisible)
 		if strings.HasPrefix(name, "CHIEF_") {
-			e.get(name, "") // records an error if the value has a comment or a stray quote
+			e.get(name, "") // called only to check the value's syntax; errors go to e.errs
 		} else if !strings.HasPrefix(name, "OTEL_") {
 			continue
 		}
@@ -116,7 +116,7 @@ func (e *environment) get(name, fallback string) string {
 // invalid records an error for a missing or invalid variable. allowed completes the sentence "NAME must be ...".
 func (e *environment) invalid(name, allowed string) {
 	if e.syntaxProblems[name] != "" {
-		return // get has already reported the comment or stray quote
+		return // the variable's syntax error was already reported, and one error is enough
 	}
 
 	value, ok := e.values[name]
@@ -177,7 +177,7 @@ var units = map[string]time.Duration{
 
 const (
 	day  = 24 * time.Hour
-	year = 365 * day // the upper limit for durations that Chief of State does not limit
+	year = 365 * day // the maximum for duration settings that Chief of State does not limit
 )
 
 var duration = regexp.MustCompile(`^(\d+(?:\.\d+)?)\s*([a-z]*)$`)

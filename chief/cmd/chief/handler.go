@@ -96,7 +96,7 @@ func dialHandler(s handlerSettings, lookup lookupHost, options []grpc.DialOption
 		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(messageLimit(maxResponse, s.maxState))),
 		grpc.WithResolvers(lookup),
 		grpc.WithDefaultServiceConfig(`{"loadBalancingConfig": [{"round_robin": {}}]}`),
-		grpc.WithNoProxy(), // Chief of State ignores HTTPS_PROXY too
+		grpc.WithNoProxy(), // ignore HTTPS_PROXY, like Chief of State, the server that this program replaces
 		// Cap the reconnect backoff at 2 seconds. With gRPC's default of two minutes, a restarted handler could get no
 		// commands for that long.
 		grpc.WithConnectParams(grpc.ConnectParams{

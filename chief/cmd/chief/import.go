@@ -63,8 +63,8 @@ func (c *importCommand) database(e *environment) (*pgx.ConnConfig, error) {
 	return pgx.ParseConfig(source.String())
 }
 
-// otherURL matches input that looks like a URL, even with a mistyped scheme. We reject unknown schemes ourselves,
-// because pgx would misread the URL as the name of a key=value setting.
+// otherURL matches anything that looks like a URL, so that we can reject a mistyped scheme. Otherwise, pgx would fall
+// back to its other syntax, key=value pairs, and treat the URL as a key.
 var otherURL = regexp.MustCompile(`^[^=]*[:/@]`)
 
 // parseJournal parses the connection string given with --journal. It removes the string from pgx's errors, because pgx
@@ -78,7 +78,7 @@ func parseJournal(text string) (*pgx.ConnConfig, error) {
 	config, err := pgx.ParseConfig(text)
 	if failed := (*pgconn.ParseConfigError)(nil); errors.As(err, &failed) {
 		failed.ConnString = ""
-		// Drop the cause in parentheses too, because it can quote part of the connection string.
+		// Cut off the details that pgx adds in parentheses. They can quote the connection string, with its password.
 		problem, _, _ := strings.Cut(strings.TrimPrefix(failed.Error(), "cannot parse ``: "), " (")
 		if file := (*fs.PathError)(nil); errors.As(err, &file) {
 			problem += ": " + file.Error()
@@ -141,8 +141,7 @@ func (c *importCommand) Run(ctx context.Context, p process) (err error) {
 	if _, err := fmt.Fprintf(p.out, "entities: %d\nevents: %d\ndeleted events: %d\n", total.entities, total.events, total.revisions-total.events); err != nil {
 		return err
 	}
-	// Ignore errors in the read side configuration. The import needs it only for the summary, and chief serve reports
-	// them.
+	// Ignore mistakes in the read side configuration, which we need only for the summary. chief serve reports them.
 	if err := sides.print(p.out, readReadSides(newEnvironment(p.environ)).sides, !c.DryRun); err != nil {
 		return err
 	}
@@ -166,8 +165,8 @@ func (c *importCommand) store(ctx context.Context, log *slog.Logger, old *journa
 		return total, err
 	}
 
-	// Check all events before storing any. Otherwise, an unreadable last event would leave its entity in an outdated
-	// state, and chief could continue from that state.
+	// Check that all events are readable before storing any. Otherwise, the import could stop halfway through an
+	// entity, and the server could later accept commands based on that outdated state.
 	if total, err = checkJournal(ctx, log, old, start); err != nil {
 		return total, err
 	}
@@ -192,8 +191,8 @@ func (c *importCommand) store(ctx context.Context, log *slog.Logger, old *journa
 		return total, err
 	}
 
-	// Read the new events back, because the read sides need their log positions. This also detects a concurrent import
-	// of another journal.
+	// Read back what we just stored, to learn the log positions that checkpoints are computed from. This also detects
+	// whether someone imported a different database at the same time.
 	err = stored.run(ctx, total.remaining)
 	if len(stored.problems) > 0 {
 		return total, errors.Join(err, errors.New("another program stored events during the import: "+conflictAdvice))
@@ -209,14 +208,14 @@ func (c *importCommand) store(ctx context.Context, log *slog.Logger, old *journa
 type totals struct {
 	entities, events int64
 	revisions        int64 // the sum of the latest revisions of all entities
-	remaining        int64 // the number of events that earlier imports have not reached
+	remaining        int64 // the number of events that are still to be imported
 }
 
 // maxProblems caps the number of invalid events or conflicting entities that an import reports.
 const maxProblems = 100
 
-// checkJournal verifies that the import can decode every journal event after start, and the latest state of every
-// entity. It returns the journal's totals, and an error that lists the invalid events.
+// checkJournal is a dry run of the import. It decodes the source database's events after position start, as well as
+// each entity's latest state. It returns the database's totals, and an error that lists the invalid events.
 func checkJournal(ctx context.Context, log *slog.Logger, old *journal, start int64) (t totals, err error) {
 	if t.events, err = old.count(ctx, 0); err != nil {
 		return t, err

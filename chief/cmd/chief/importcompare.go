@@ -17,8 +17,8 @@ import (
 	"github.com/goeventstore/eventstore/chief/chiefpb"
 )
 
-// comparison verifies that the events in the event store match the journal being imported. It also passes the events to
-// the read side import, which computes checkpoints from them.
+// comparison checks that the events in the event store match those in the PostgreSQL database being imported. It also
+// hands the events to sides, which works out where each read side must resume.
 type comparison struct {
 	*importer
 	sides *sideImport
@@ -26,7 +26,7 @@ type comparison struct {
 
 	byStream bool                  // true if reading $all is denied, so each journal entity's stream is read instead
 	end      eventstore.Checkpoint // the position in $all after the last compared event
-	newer    int64                 // the number of events that chief has stored beyond the end of the journal
+	newer    int64                 // counts stored events that are newer than the source database's
 
 	mismatched map[string]bool // the entities whose mismatch has already been reported
 	problems   []error
@@ -47,8 +47,8 @@ func newComparison(ctx context.Context, log *slog.Logger, i *importer, sides *si
 	return c, nil
 }
 
-// run compares the events stored since its previous call with the journal. It returns a joined error that names each
-// mismatched entity, up to maxProblems.
+// run checks the event store's events against the database being imported, continuing where the last call stopped. Its
+// error lists the streams that differ, up to maxProblems of them.
 func (c *comparison) run(ctx context.Context, total int64) error {
 	var page []eventstore.ResolvedEvent
 	size := 0
@@ -81,8 +81,8 @@ func (c *comparison) run(ctx context.Context, total int64) error {
 	return errors.Join(c.problems...)
 }
 
-// stored reads the service's events that have not been compared yet from $all. Without permission for $all, it reads
-// the whole stream of each entity in the journal.
+// stored returns the events to compare next. It normally continues reading $all after the last compared event. If
+// access to $all is denied, it reads each imported stream in full instead.
 func (c *comparison) stored(ctx context.Context) iter.Seq2[eventstore.ResolvedEvent, error] {
 	raw, leader := eventstore.RawLinks(), eventstore.RequireLeader(true)
 	if !c.byStream {
@@ -123,16 +123,16 @@ func (c *comparison) comparePage(ctx context.Context, page []eventstore.Resolved
 	})
 }
 
-// compare checks one stored event against old, the journal's data for the same revision, and records any mismatch. If
-// read handlers can receive the event, compare also passes it to the read side import.
+// compare records a problem if the stored event e differs from old, its original in the database being imported. It
+// also uses e to work out where read sides must resume.
 func (c *comparison) compare(e *eventstore.Event, old *counterpart) {
 	stored := new(chiefpb.StoredEvent)
 	isImported := e.ID == c.eventID(old.id, old.revision) && proto.Unmarshal(e.Data, stored) == nil
 	switch {
 	case !isImported:
 		c.sides.add(old.id, c.end, 0, nil)
-	// An ordering of 0 means that this event's row and all later rows of the entity were removed. Chief of State would
-	// deliver none of them, so they do not count as unhandled.
+	// Leave out an event whose row was removed from the source database along with all later rows of its entity
+	// (ordering is then 0). The old system would never have delivered it, so no read side should go back for it.
 	case stored.GetEvent() != nil && old.ordering > 0:
 		c.sides.add(old.id, c.end, old.ordering, old.tags)
 	}
@@ -160,29 +160,31 @@ func (c *comparison) compare(e *eventstore.Event, old *counterpart) {
 	}
 }
 
-// conflictMessage returns the start of the error message for a stream that conflicts with the journal. The message
-// mentions deletion because a deleted stream's events stay in $all until a scavenge.
+// conflictMessage starts the error message for a stream that differs from the database being imported. The user may
+// have deleted that stream already: we still find its events in $all until a scavenge removes them.
 func conflictMessage(stream string) string {
 	return fmt.Sprintf("the stream %q has events that differ from the journal, or had them before it was deleted", stream)
 }
 
-// conflictAdvice tells the user what to do when the stored events conflict with the journal.
+// conflictAdvice tells the user what to do if the event store already has events that differ from those to import.
 const conflictAdvice = "use a separate server or COS_SERVICE_NAME for each application and trial run, or exclude entities with --skip ID"
 
-// counterpart holds the journal's data for one revision of an entity, for comparison with the stored event.
+// counterpart is the original of an imported event, as found in the source database.
 type counterpart struct {
-	// row holds the event, or a snapshot if the event was removed, or no payload if neither exists. For a removed
-	// event, the ordering and tags come from the entity's next event, because a read side that has handled the next
-	// event is also past the removed one.
+	// row is the original event. If that was removed, the payload is the snapshot taken at that event, or else nil.
+	//
+	// A removed event borrows its ordering and tags from the entity's next event. That is safe because a read side that
+	// has handled the next event is also past the removed one.
 	row
 	tags []string
 	live bool  // true if the event's row exists and is not marked as deleted
 	last int64 // the entity's latest revision in the journal, or 0 if the journal does not have the entity
 }
 
-// matches reports whether the stored event could have come from importing this revision of the journal.
+// matches reports whether stored could be an imported copy of the original event c.
 func (c *counterpart) matches(stored *chiefpb.StoredEvent) bool {
-	// The import fills gaps in the journal with placeholder events, which lack a revision number of their own.
+	// The import writes a filler in place of each deleted event. A filler gets no revision number of its own (it
+	// repeats the previous one, if any), so a wrong number identifies it.
 	isFiller := int64(stored.GetMeta().GetRevisionNumber()) != c.revision
 	if c.payload == nil || isFiller {
 		return !c.live
@@ -193,7 +195,7 @@ func (c *counterpart) matches(stored *chiefpb.StoredEvent) bool {
 		return false
 	}
 	fromSnapshot := e.GetEvent() == nil || stored.GetEvent() == nil
-	if !c.live && fromSnapshot { // a snapshot has no event to compare
+	if !c.live && fromSnapshot { // a snapshot holds no event, so compare only the state and date
 		return proto.Equal(e.GetResultingState(), stored.GetResultingState()) && proto.Equal(e.GetMeta().GetRevisionDate(), stored.GetMeta().GetRevisionDate())
 	}
 	return proto.Equal(e, stored)
@@ -223,8 +225,8 @@ func (j *journal) counterparts(ctx context.Context, ids []string, revisions []in
 		tags = `ARRAY(SELECT tag::text FROM event_tag WHERE event_id = e.ordering)`
 	}
 
-	// PostgreSQL rejects IDs with NUL bytes or invalid UTF-8, which chief accepts. Look those up as the empty ID, which
-	// matches no entity.
+	// chief accepts IDs with NUL bytes or invalid UTF-8, but PostgreSQL would reject the whole query. Replace them with
+	// "", which matches nothing.
 	valid := slices.Clone(ids)
 	for n, id := range ids {
 		if strings.Contains(id, "\x00") || !utf8.ValidString(id) {

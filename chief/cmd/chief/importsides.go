@@ -13,25 +13,25 @@ import (
 	"github.com/goeventstore/eventstore/chief/readside"
 )
 
-// sideImport computes the checkpoints from which Chief of State's read sides resume in chief.
+// sideImport works out where each read side must resume after the import.
 //
-// It is given all stored events of the service in log order. Each shard in chief resumes just before its first event
-// that the old read side has not handled. The two systems can therefore differ in their shards and in the order of
-// events.
+// It must be given all stored events in log order. Each shard of a read side then resumes just before the first of its
+// events that was not handled in the old system. This misses no event, even if the old system had other shards or
+// another event order.
 type sideImport struct {
 	sides  []*importedSide
-	shards int // the number of shards in chief
+	shards int // how many shards each read side has after the import
 
-	tags      map[string]bool // the set of Chief of State's shards that have events
-	resharded bool            // true if any entity belongs to a different shard in chief than before
+	tags      map[string]bool // the shard names that events are tagged with in the source database
+	resharded bool            // true if the import moves any entity to a different shard
 }
 
 type importedSide struct {
 	*oldSide
 	shards       []readside.ImportedShard
-	hasUnhandled []bool // per shard: true once an unhandled event was found and the checkpoint set before it
+	hasUnhandled []bool // per shard: true once we have found its first unhandled event, where it will resume
 	redelivered  int64  // the number of already handled events that chief will deliver again
-	kept         bool   // true if the import left this read side unchanged, because chief has run read sides before
+	kept         bool   // true if the import skipped this read side, because chief has run read sides before
 }
 
 func newSideImport(old []*oldSide, shards int) *sideImport {
@@ -42,8 +42,8 @@ func newSideImport(old []*oldSide, shards int) *sideImport {
 	return s
 }
 
-// add updates the checkpoints of all read sides for the next deliverable event in the log. before is the checkpoint
-// just before the event. An event without tags counts as unhandled by every read side.
+// add takes the next event in the log, and the checkpoint just before it. Each shard will resume at the first event
+// that its read side has not handled in the old system. An event with no tags counts as unhandled.
 func (s *sideImport) add(entity string, before eventstore.Checkpoint, ordering int64, tags []string) {
 	number := readside.ShardOf(entity, s.shards)
 	for _, tag := range tags {
@@ -65,15 +65,15 @@ func (s *sideImport) add(entity string, before eventstore.Checkpoint, ordering i
 	}
 }
 
-// isPaused reports whether every shard of a Chief of State read side is paused. The database does not record the number
-// of shards, so we check each shard that has a pause flag, an offset or an event.
+// isPaused reports whether all shards of a read side were paused in the old system. Its database has no list of shards,
+// so we check every shard that has a pause flag, an offset or an event.
 func (s *sideImport) isPaused(side *oldSide) bool {
 	known := slices.Concat(slices.Collect(maps.Keys(side.paused)), slices.Collect(maps.Keys(side.offsets)), slices.Collect(maps.Keys(s.tags)))
 	return !slices.ContainsFunc(known, func(shard string) bool { return !side.paused[shard] })
 }
 
-// store saves the checkpoints and paused states of the read sides that can be imported. A shard with no unhandled
-// events resumes at end, the checkpoint after the service's last event.
+// store saves where each shard resumes and whether it is paused, for the read sides that can be imported. A shard that
+// has already handled all its events resumes at end, which must be the position after the last stored event.
 func (s *sideImport) store(ctx context.Context, client *eventstore.Client, service string, end eventstore.Checkpoint) error {
 	sides := make(map[string][]readside.ImportedShard)
 	for _, side := range s.sides {
@@ -98,8 +98,8 @@ func (s *sideImport) store(ctx context.Context, client *eventstore.Client, servi
 	return err
 }
 
-// print writes the read sides' part of the import summary. It has one line for each read side that is in the old
-// database or in the configuration.
+// print writes one line of the import summary for each read side. It covers both those found in the imported database
+// and those that are configured.
 func (s *sideImport) print(out io.Writer, configured []readSideSettings, isStored bool) error {
 	var b strings.Builder
 	for _, side := range s.sides {

@@ -24,8 +24,8 @@ type journal struct {
 // oldestSchema is the oldest version of Chief of State's database schema that the import supports.
 const oldestSchema = 5
 
-// upgradeAdvice tells the user how to upgrade an old schema. It names version 0.8.2 because later versions of Chief of
-// State cannot perform that upgrade.
+// upgradeAdvice tells the user what to do if the source database's schema is too old to import. The advice names one
+// exact release, because later releases can no longer upgrade such a schema.
 const upgradeAdvice = "make a backup and start version 0.8.2 of namely/chief-of-state once, which upgrades the schema"
 
 func openJournal(ctx context.Context, config *pgx.ConnConfig, skip []string) (j *journal, err error) {
@@ -94,7 +94,7 @@ func (j *journal) close(ctx context.Context) error {
 type row struct {
 	ordering   int64 // the event's position in the journal, across all entities
 	id         string
-	revision   int64 // the entity's revision after this event; 0 if the entity has no state
+	revision   int64 // the event's number within its entity, from 1; 0 if no event or snapshot was found
 	serializer int32
 	manifest   string
 	payload    []byte
@@ -112,7 +112,8 @@ func (r *row) decode() (*chiefpb.StoredEvent, error) {
 		return problem("serializer %d and manifest %q are not those of Chief of State", r.serializer, r.manifest)
 	}
 
-	e := new(chiefpb.StoredEvent) // StoredEvent uses the same field numbers as Chief of State's EventWrapper
+	// Chief of State's EventWrapper message can be decoded as a StoredEvent, because the field numbers match.
+	e := new(chiefpb.StoredEvent)
 	if err := proto.Unmarshal(r.payload, e); err != nil {
 		return problem("decode %s: %w", r.manifest, err)
 	}
@@ -142,9 +143,9 @@ SELECT ordering, persistence_id, sequence_number, event_ser_id, event_ser_manife
 	ORDER BY %[2]s LIMIT 1000
 ) page WHERE coalesce(before, 0) < 16 << 20 ORDER BY %[2]s`
 
-	// pageOfEntities selects the latest event or snapshot of each entity. An event marked as deleted still counts if
-	// the latest snapshot has the same revision. The recursive part steps from ID to ID through an index, because
-	// DISTINCT would scan all rows.
+	// pageOfEntities selects the latest event or snapshot of each entity, preferring the event if both have the same
+	// revision. In that case, it even takes an event marked as deleted. The recursive part lists the entity IDs by
+	// stepping through an index, because DISTINCT would scan all rows.
 	pageOfEntities = `
 WITH RECURSIVE ids (id) AS (
 	SELECT least((SELECT min(persistence_id) FROM event_journal WHERE persistence_id > $2),
@@ -183,7 +184,7 @@ func (j *journal) history(ctx context.Context, id string, after int64) iter.Seq2
 	return j.rows(ctx, pageOfEntity, row{revision: after}, func(last row) []any { return []any{j.skip, id, last.revision} })
 }
 
-// entities returns the latest event of each entity, or its latest snapshot if that event has been removed.
+// entities returns one row per entity, with its current state: the latest event, or a snapshot if that is newer.
 func (j *journal) entities(ctx context.Context) iter.Seq2[row, error] {
 	return j.rows(ctx, pageOfEntities, row{}, func(last row) []any { return []any{j.skip, last.id} })
 }
@@ -237,8 +238,8 @@ func (j *journal) largeEntities(ctx context.Context, limit int, found func(id st
 	return err
 }
 
-// lastImported returns the journal position up to which an earlier import has stored the events. It uses binary search,
-// so it assumes that all events before an imported event were imported too.
+// lastImported finds where an earlier import stopped, as a position in the source database's event log. It uses binary
+// search, so it assumes that the earlier import left no gaps.
 func (j *journal) lastImported(ctx context.Context, imported func(context.Context, row) (bool, error)) (position int64, err error) {
 	var end int64
 	if err := j.tx.QueryRow(ctx, `SELECT coalesce(max(ordering), 0) FROM event_journal`).Scan(&end); err != nil {

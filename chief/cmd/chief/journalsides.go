@@ -10,13 +10,13 @@ import (
 	"github.com/jackc/pgx/v5"
 )
 
-// oldSide holds the progress of a read side in Chief of State's database. There, shards are identified by name, and
-// each event is tagged with the name of its shard.
+// oldSide holds the progress of a read side in the database being imported. There, the events are divided among named
+// shards, and each event is tagged with the name of its shard.
 type oldSide struct {
 	id      string
 	offsets map[string]int64 // per shard, the journal position of the last handled event; absent if none was handled
 	paused  map[string]bool
-	behind  int64 // the number of events that the read side has not handled yet
+	behind  int64 // the number of events that this read side has yet to handle
 }
 
 // hasHandled reports whether the read side has handled an event, given the event's journal position and shard tags.
@@ -30,7 +30,7 @@ func (j *journal) hasTable(ctx context.Context, name string) (found bool, err er
 	return found, err
 }
 
-// readSides loads every read side that has a stored offset or pause flag, sorted by ID.
+// readSides loads every read side that has an offset or a pause flag in the source database, sorted by ID.
 func (j *journal) readSides(ctx context.Context) ([]*oldSide, error) {
 	sides := make(map[string]*oldSide)
 	// read calls set for each row of a table. A missing table is skipped, because schema version 5 has no read_sides

@@ -236,8 +236,8 @@ func (r *replaySkipped) Run(ctx context.Context, p process, c *readSideCommands)
 // name, because its generated client is meant only for tests.
 const managerPrefix = "/chief_of_state.v1.ReadSideManagerService/"
 
-// callTimeout is the time limit for a request from chief readside. Replaying skipped events is exempt, because it can
-// take arbitrarily long.
+// callTimeout is the time limit for each request that the "chief readside" command sends to the server. Requests to
+// replay events have no limit, because they can take arbitrarily long.
 const callTimeout = time.Minute
 
 // call invokes a gRPC method on the running chief serve.

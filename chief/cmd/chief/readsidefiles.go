@@ -65,8 +65,8 @@ func (s *readSidesSettings) readFiles(e *environment, path string) (found []foun
 	return found
 }
 
-// isUnrelated reports whether a file can be ignored because it is a backup copy or defines no read side. A file that we
-// lack permission to read might define one, so it is ignored only if it is a backup copy.
+// isUnrelated reports whether a file in the configuration directory can be ignored. That is true of backups such as
+// x.yaml.bak, and of files without a readSideId key. If we may not read a file, we assume that it has the key.
 func isUnrelated(file string, data []byte, readErr error) bool {
 	if isBackupCopy(file) {
 		return true
@@ -152,7 +152,7 @@ func (s *readSidesSettings) readDocuments(path string, data []byte) (found []fou
 
 // readLimited reads a whole file, and returns an error if it is larger than maxFile bytes.
 func readLimited(path string) ([]byte, error) {
-	file, err := os.Open(path) // #nosec G304 -- the variable names the file
+	file, err := os.Open(path) // #nosec G304 -- the path comes from the operator's own configuration
 	if err != nil {
 		return nil, err
 	}
@@ -178,7 +178,7 @@ func formatYAMLError(err error) error {
 	return fmt.Errorf(", line %d is not valid YAML: %s", invalid.Mark.Line, invalid.Message)
 }
 
-// readDocument parses the settings of one read side from a YAML document. Keys are matched ignoring case, "_" and "-".
+// readDocument parses one read side's settings from a YAML document. Keys are matched ignoring case, "_" and "-".
 func (s *readSidesSettings) readDocument(path string, document *yaml.Node) (f foundReadSide, errs []error) {
 	location := fmt.Sprintf("%s, line %d", path, document.Line)
 	if document.Kind != yaml.MappingNode {
@@ -221,7 +221,7 @@ func (s *readSidesSettings) readDocument(path string, document *yaml.Node) (f fo
 			log.LogAttrs(ctx, slog.LevelWarn, "ignoring unknown read side settings",
 				slog.String("file", path), slog.String("read_side", id), slog.Any("settings", unknown))
 		})
-		// An error stops startup before the warning can be logged, so report the unknown keys as an error too.
+		// If other errors will stop startup, list the unknown keys among them. We would exit before warning about them.
 		if len(errs) > 0 {
 			errs = append(errs, fmt.Errorf("unknown settings %q", unknown))
 		}

@@ -14,7 +14,7 @@ import (
 	"github.com/goeventstore/eventstore/chief/readside"
 )
 
-// readSides runs the configured read sides and owns the connections to their handlers.
+// readSides runs the configured read sides, and owns the connections to their read handlers.
 type readSides struct {
 	*readside.ReadSides
 	closers []func() error
@@ -26,8 +26,9 @@ var readSidePolicies = map[string]readside.Policy{
 	"": readside.Retry, "STOP": readside.Stop, "SKIP": readside.Skip, "REPLAY_STOP": readside.ReplayStop, "REPLAY_SKIP": readside.ReplaySkip,
 }
 
-// newReadSides sets up the read sides without starting them. It returns nil if none is configured, unless compaction is
-// enabled, because compaction needs the "readside forget" command.
+// newReadSides sets up the configured read sides without starting them. With none configured, it normally returns nil.
+// With compaction enabled, it still returns a value, so that the user can run "readside forget" to unregister an old
+// read side that blocks compaction.
 //
 // ownsServer is true if the event store is embedded, so that no other process can reach it.
 func newReadSides(client *eventstore.Client, ownsServer bool, cfg *settings, tel *telemetry) (*readSides, error) {
@@ -63,7 +64,7 @@ func newReadSides(client *eventstore.Client, ownsServer bool, cfg *settings, tel
 	return r, nil
 }
 
-// connect returns a function that calls the read handler over gRPC or HTTP. It does not wait for a connection.
+// connect returns a function that sends events to a read handler over gRPC or HTTP. It does not wait for a connection.
 func (r *readSides) connect(s readSideSettings, pings keepaliveSettings, tel *telemetry) (readside.Handler, error) {
 	if s.protocol != "http" {
 		handler := handlerSettings{host: s.host, port: s.port, tls: s.tls, connections: 1, timeout: s.timeout, keepalive: pings}

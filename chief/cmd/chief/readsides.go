@@ -86,7 +86,7 @@ func readReadSides(e *environment) (s readSidesSettings) {
 type foundReadSide struct {
 	readSideSettings
 	enabled  bool
-	location string // file and line, for reporting duplicate IDs; empty for variables, which cannot repeat an ID
+	location string // file and line, for error messages; empty if defined by environment variables
 }
 
 // readSideKeys maps the name of each read side setting in environment variables to its key in YAML files.

@@ -14,7 +14,7 @@ import (
 // noBreakSpace often ends up in text copied from a web page. It looks like a space, but YAML treats it as a letter.
 const noBreakSpace = "\u00a0"
 
-// quotedOrComment matches quoted strings and comments in a line of YAML, where a no-break space does no harm.
+// quotedOrComment matches quoted strings and comments in a line of YAML. A no-break space does no harm there.
 var quotedOrComment = regexp.MustCompile(`"(?:[^"\\]|\\.)*"|'[^']*'|(?:^|[ \t])#.*`)
 
 // noBreakSpaceError checks whether no-break spaces caused the errors in a YAML file. If so, it returns an error naming

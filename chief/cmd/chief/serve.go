@@ -133,7 +133,7 @@ func (s *serve) Run(ctx context.Context, p process) (err error) {
 	if sides != nil {
 		sides.Register(cmp.Or(clients.manager, clients.grpc))
 	}
-	// Offer backups only on a separate manager port. Otherwise, any client could download all events.
+	// Offer backups only if there is a separate manager port. On the main port, any client could download all events.
 	if s.DB != "" && clients.manager != nil {
 		registerFolderService(clients.manager, embedded, client, log) //nolint:contextcheck // each request has its own context
 	}

@@ -19,7 +19,7 @@ import (
 	"github.com/goeventstore/eventstore/internal/base/secure"
 )
 
-// settings is the configuration of chief serve, parsed from environment variables.
+// settings is the configuration of the "chief serve" command, parsed from environment variables.
 type settings struct {
 	address, service      string
 	port                  int
@@ -29,7 +29,7 @@ type settings struct {
 	httpHosts             hosts
 	managerAddress        string // the address for admin requests; empty if they share the main gRPC port
 	tls                   tlsSettings
-	maxState, maxWaiting  int // size limits in bytes; 0 selects the defaults of package chief
+	maxState, maxWaiting  int // byte limits for one entity's state and for all waiting commands; 0 means default
 	keepEvents            int // how many events compaction keeps per entity; 0 keeps all
 	autoScavenge          bool
 	subscriptions         bool
@@ -93,8 +93,8 @@ func readKeepalive(e *environment) (k keepaliveSettings) {
 	return k
 }
 
-// readSettings parses the configuration of chief serve. It reads a variable only if it has an effect with the other
-// settings, so that the unread variables can be logged as ignored.
+// readSettings parses the server's configuration from environment variables. It deliberately skips the variables of
+// disabled features, because any variable that is never read is later logged as ignored.
 func readSettings(e *environment) (settings, error) {
 	s := settings{
 		logLevel:   e.choice("LOG_LEVEL", "info", "trace", "debug", "info", "warn", "warning", "error", "off"),
@@ -136,8 +136,8 @@ func readSettings(e *environment) (settings, error) {
 	if h := &s.handler; h.useBreaker {
 		h.breaker = chief.BreakerConfig{
 			Failures: e.number("COS_WRITE_SIDE_BREAKER_MAX_FAILURES", 5, 1, 100),
-			// Keep the call timeout below the request timeout. Otherwise, the breaker would not count slow calls as
-			// failures.
+			// Make a slow call time out before the whole request does. The circuit breaker counts a call's own timeout
+			// as a failure, but ignores the request's.
 			CallTimeout: min(s.timeout*9/10, e.duration("COS_WRITE_SIDE_BREAKER_CALL_TIMEOUT", time.Minute, time.Millisecond, time.Millisecond, 5*time.Minute)),
 			Reset:       e.duration("COS_WRITE_SIDE_BREAKER_RESET_TIMEOUT", time.Minute, time.Millisecond, time.Second, time.Hour),
 		}

@@ -17,8 +17,8 @@ import (
 	"github.com/goeventstore/eventstore/server"
 )
 
-// checkStore returns an error if no store was chosen but a PostgreSQL variable (COS_DB_*) is set. That user expects the
-// events to be durable, and the default in-memory store would lose them.
+// checkStore returns an error if the user has set PostgreSQL variables (COS_DB_*) but chosen no event store. Such a
+// user expects events to be durable, but the default store keeps them only in memory.
 func (s *serve) checkStore(e *environment) error {
 	if s.Connect != "" || s.DB != "" || s.Memory {
 		return nil
@@ -50,8 +50,8 @@ func (s *serve) open(ctx context.Context, log *slog.Logger, options []eventstore
 			log.LogAttrs(ctx, slog.LevelWarn, "events are in memory and will be lost on exit: use --connect or --db to keep them")
 		}
 
-		// Leave projections disabled. chief never reads their links, and a scavenge would leave links to removed events
-		// behind.
+		// Leave the server's projections disabled. They would write a link to each event, which we never read. Those
+		// links would also remain after a scavenge has removed the events.
 		pipe := bufconn.Listen(pipeSize)
 		embedded, err = server.Start(server.Config{ //nolint:contextcheck // Start does not wait
 			DB:     s.DB,

@@ -113,7 +113,7 @@ func collectorTLS(signal string, log *slog.Logger) credentials.TransportCredenti
 	files, err := pemfile.NewRenewable(func(read pemfile.ReadFunc) (*tls.Config, error) { return clientTLS(read, ca, cert, key) })
 	if err != nil {
 		log.Warn("cannot load the TLS files for the collector", slog.String("signal", signal), slog.Any("err", err))
-		return nil // let the exporter handle the files itself
+		return nil // without our credentials, the exporter tries to load the TLS files itself
 	}
 	if ca.Path+cert.Path == "" {
 		return nil

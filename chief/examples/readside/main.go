@@ -62,14 +62,15 @@ func run(ctx context.Context, out io.Writer, databaseURL string) error {
 		return err
 	}
 
-	// The embedded server loses its events on exit, but the tables persist. That is why each run opens a new account.
+	// This server loses its events on exit, but the PostgreSQL tables keep their rows. Each run therefore uses a new
+	// bank account ID, so that its rows don't clash with those of earlier runs.
 	srv, err := server.Start(server.Config{})
 	if err != nil {
 		return err
 	}
 	defer srv.Close()
 
-	// Show warnings, because the read side reports failures of the read handler through the client's logger.
+	// Give the client a logger that shows warnings. Otherwise, we would not see when handling an event fails.
 	warnings := slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelWarn}))
 	client, err := eventstore.Connect(ctx, srv.URL(), eventstore.WithCredentials("admin", "changeit"), eventstore.WithLogger(warnings))
 	if err != nil {

@@ -40,7 +40,7 @@ const saveBooking = `
 INSERT INTO bank_bookings (account, revision, amount) VALUES ($1, $2, $3)
 ON CONFLICT (account, revision) DO NOTHING`
 
-// tables is the read handler. It writes each event to the PostgreSQL tables.
+// tables is the read handler. It keeps the PostgreSQL tables up to date.
 type tables struct{ db *pgxpool.Pool }
 
 // handle stores an event of an account. A redelivered event has no effect, even if it arrives after newer ones.

@@ -28,7 +28,8 @@ import (
 )
 
 const (
-	// interval is the pause between compaction rounds. It also gives new read sides time to register in the store.
+	// interval is the pause before each compaction round. At startup, it gives new read sides time to register, so that
+	// the events they need are kept.
 	interval            = 5 * time.Second
 	stepTimeout         = 5 * time.Minute  // time limit for processing one batch of events
 	logInterval         = 10 * time.Minute // minimum time before the same message is logged again
@@ -41,20 +42,20 @@ type Compactor struct {
 	client  *eventstore.Client
 	service string
 	keep    int64
-	// existing applies keep to streams that have no limit of their own. If it is false, such streams keep all events.
+	// existing is true if the limit c.keep is the default for all streams. If false, a stream needs its own limit.
 	existing bool
 
-	connection int64 // identifies the connection over which the scans have read their events
+	connection int64 // the client's connection number when we began reading, to detect a reconnect
 	isLoaded   bool  // the saved progress has been loaded since the last reconnect
-	basis      basis // the settings and read sides for which the scans' progress is valid
-	events     *scan // finds the entities' events in $all
+	basis      basis // the settings and read sides as last seen; a change restarts compaction
+	events     *scan // reads $all to find the streams that have new events
 	limits     *scan // finds changes to the entities' stream metadata in $all
 	skipped    skipped
-	replaced   atomic.Int64 // counts the streams whose $maxCount was replaced since that was last logged
+	replaced   atomic.Int64 // for the next log message: how many streams had their $maxCount removed
 	logLimit   *throttle.Limiter
 
 	mu     sync.Mutex
-	stored map[string]int64 // the last event number of each stream that this process wrote since the last round
+	stored map[string]int64 // per stream, the last event number that this process appended since the last round
 }
 
 // New returns a Compactor that keeps the last keep events of each entity, which must be at least 1.
@@ -79,7 +80,8 @@ func (c *Compactor) Run(ctx context.Context) {
 	}
 }
 
-// errOutdated aborts a compaction round because what it has read may be stale. The next round tries again.
+// errOutdated aborts a compaction round after a change, such as a reconnect, that makes the data it has read
+// unreliable. The next round reads the data again.
 var errOutdated = errors.New("the connection or the read sides have changed")
 
 // checkConnection returns errOutdated if the client has reconnected. The server may have been restored from a backup in
@@ -91,7 +93,7 @@ func (c *Compactor) checkConnection() error {
 	return nil
 }
 
-// round compacts batch after batch, until it reaches the end of the log or has to wait for a read side.
+// round compacts batch after batch, until it reaches the end of the log or an event that a read side still needs.
 func (c *Compactor) round(ctx context.Context) error {
 	c.mu.Lock()
 	stored := c.stored
@@ -119,7 +121,7 @@ func (c *Compactor) round(ctx context.Context) error {
 	}
 }
 
-// step compacts the streams in one batch of events, and reports whether another batch is ready.
+// step reads the next batch of events, and compacts the streams that they belong to. It reports whether to continue.
 func (c *Compactor) step(ctx context.Context) (more bool, err error) {
 	if !c.isLoaded {
 		if err := c.load(ctx); err != nil {
@@ -154,7 +156,8 @@ func (c *Compactor) step(ctx context.Context) (more bool, err error) {
 	if err := c.readSkipped(ctx); err != nil {
 		return false, err
 	}
-	// A replay or restart may have cleared the list of skipped events before we read it. If so, start over.
+	// Start over if the settings or read sides changed while we were reading. For example, a read side's list of
+	// skipped events may have just been cleared, and we would then remove events that it still needs.
 	if now, err = c.readBasis(ctx); err != nil || !now.equal(c.basis) {
 		return err == nil, err
 	}
@@ -172,8 +175,9 @@ func (c *Compactor) step(ctx context.Context) (more bool, err error) {
 	return more, c.save(ctx)
 }
 
-// replaceLimits scans one batch of stream metadata and replaces each $maxCount with a limit that compaction enforces.
-// It runs ahead of the read sides, because the server applies $maxCount without waiting for them.
+// replaceLimits reads one batch of stream metadata, and replaces each $maxCount with a limit that we enforce ourselves.
+// Otherwise, the server would remove events that a read side has not handled yet. For the same reason, it does not wait
+// for read sides to catch up.
 func (c *Compactor) replaceLimits(ctx context.Context) (more bool, err error) {
 	if err := c.limits.fill(ctx); err != nil || len(c.limits.waiting) == 0 {
 		return false, err
@@ -190,7 +194,8 @@ func (c *Compactor) replaceLimits(ctx context.Context) (more bool, err error) {
 		return false, err
 	}
 
-	// Rescan all events to apply the per-stream limits. An idle entity may never get another event that triggers this.
+	// Scan the log from the start, to apply the new limits. Otherwise, they would apply only at a stream's next event,
+	// which may never come.
 	if hasPerStreamLimit {
 		c.events.moveTo(history.Point{})
 	}
@@ -219,7 +224,7 @@ func (c *Compactor) Stored(stream string, number, connection int64) {
 }
 
 // compactStored is the fallback for a user who may not read $all. It truncates only the streams that this process has
-// written to, which is enough as long as the service has no read sides.
+// written to. It fails if the service has read sides, because tracking their progress requires $all.
 func (c *Compactor) compactStored(ctx context.Context, stored map[string]int64, denied error) error {
 	now, err := c.readBasis(ctx)
 	if err != nil {
@@ -233,16 +238,16 @@ func (c *Compactor) compactStored(ctx context.Context, stored map[string]int64, 
 	return c.truncateAll(ctx, stored)
 }
 
-// rescan restarts compaction from the beginning of the log after the settings or read sides have changed. Events that
-// had to be kept before may be removable now.
+// rescan restarts compaction from the beginning of the log, with new settings. Events that we kept earlier may be
+// removable now, for example because the read side that needed them was removed.
 func (c *Compactor) rescan(now basis) {
 	c.basis, c.skipped = now, newSkipped()
 	c.events.moveTo(history.Point{})
 	c.limits.moveTo(history.Point{})
 }
 
-// basis holds the settings and read sides that determine how far streams can be truncated. When it changes, compaction
-// rescans the log.
+// basis holds the inputs that decide which events must be kept: the retention settings and the read sides. When it
+// changes, compaction starts over from the beginning of the log.
 type basis struct {
 	Keep     int64 `json:"keep"`
 	Existing bool  `json:"existing,omitempty"`
@@ -270,8 +275,8 @@ type position struct {
 
 func (c *Compactor) progressStream() string { return c.service + "~compaction" }
 
-// load resumes the scans from the saved progress. A scan starts from the beginning if the server has lost the history
-// that led to its saved position.
+// load reads compaction's saved progress, so that it continues where it left off. If a saved position is no longer
+// valid, as after restoring a backup, reading starts from the beginning of the log.
 func (c *Compactor) load(ctx context.Context) error {
 	var p progress
 	if _, err := layout.LastStored(ctx, c.client, c.progressStream(), &p); err != nil {
@@ -307,7 +312,7 @@ func (c *Compactor) save(ctx context.Context) error {
 // keptProgress is how many progress records the server keeps. It is the $maxCount of their stream.
 const keptProgress = 10
 
-// isInHistory reports whether a saved position is still valid. Restoring a backup can lose the events that led to it.
+// isInHistory reports whether the saved position p is still valid. It may not be after a backup has been restored.
 func (c *Compactor) isInHistory(ctx context.Context, p history.Point) (bool, error) {
 	all := history.Stream{Client: c.client, Name: eventstore.AllStreams, Options: []eventstore.CallOption{leader}}
 	result, err := all.Check(ctx, p.Fingerprint)

@@ -97,7 +97,7 @@ func (s *scan) add(e *eventstore.ResolvedEvent) {
 		m, _ := streammeta.Parse(o.Data)
 		kept.maxCount = m.MaxCount
 	} else if strings.HasPrefix(o.Type, "$") {
-		return // read sides never get links or tombstones, so ignore them
+		return // ignore system events, such as links and tombstones, because no read side receives them
 	}
 	s.waiting = append(s.waiting, kept)
 }

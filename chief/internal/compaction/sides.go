@@ -16,8 +16,8 @@ import (
 	"github.com/goeventstore/eventstore/internal/app/history"
 )
 
-// agreement lists a service's read sides and the state of their shards. Package readside writes this record and
-// documents its fields. Only the fields that compaction needs are decoded here.
+// agreement is the stored record that lists a service's read sides and the state of their shards. Package readside
+// writes it and documents its fields. Only the fields that compaction needs are decoded here.
 type agreement struct {
 	Format     int `json:"format"`
 	Shards     int `json:"shards"`
@@ -62,10 +62,11 @@ func (c *Compactor) readBasis(ctx context.Context) (basis, error) {
 	return b, nil
 }
 
-// countHandled returns how many events at the start of the slice every read side has already handled or skipped.
+// countHandled returns the largest n for which all read sides have handled or skipped events[:n].
 func (c *Compactor) countHandled(ctx context.Context, events []event) (int, error) {
-	// Read the restart flags before the checkpoints. A restart rewinds the checkpoint and then clears its flag, so in
-	// the opposite order we could miss both.
+	// Read the read sides' state first, and their checkpoints afterward. Say a read side is told to start over: it
+	// rewinds its checkpoint, and then clears the request from its state. In the opposite order, we could see the old
+	// checkpoint and no request, and remove events that it needs.
 	a, err := c.readAgreement(ctx)
 	if err != nil {
 		return 0, err
@@ -96,8 +97,8 @@ func (c *Compactor) countHandled(ctx context.Context, events []event) (int, erro
 	return handled, nil
 }
 
-// readCheckpoint returns the position up to which a shard has processed $all. It returns the start of the log if the
-// shard is about to be restarted and so needs all events again.
+// readCheckpoint returns how far one shard of a read side has processed $all. If the shard has been told to process all
+// events again, it returns the start of the log.
 func (c *Compactor) readCheckpoint(ctx context.Context, a *agreement, id string, shard int) (eventstore.Checkpoint, error) {
 	side := a.Sides[id]
 	if side.Restarting || side.Shards[shard].Restart {
@@ -109,13 +110,13 @@ func (c *Compactor) readCheckpoint(ctx context.Context, a *agreement, id string,
 		return eventstore.Start, err
 	}
 	if ok, err := c.isInHistory(ctx, history.Parse(saved.At, saved.ID)); !ok {
-		return eventstore.Start, err // after a restore, the shard must be restarted and needs all events
+		return eventstore.Start, err // a checkpoint that a restored backup made invalid counts as no progress
 	}
 	return saved.At, nil
 }
 
-// logWait warns that a read side is blocking compaction. If the next event is recent, the read side will probably
-// handle it soon, so we warn only if its shard is paused or stopped.
+// logWait warns that compaction is stuck, because the read side id has not handled the event next. A short delay is
+// normal, so a recent event causes a warning only if the read side's shard is paused or stopped.
 func (c *Compactor) logWait(ctx context.Context, a *agreement, id string, shard int, next event) {
 	var reason string
 	switch about := a.Sides[id].Shards[shard]; {
@@ -137,12 +138,12 @@ func (c *Compactor) logWait(ctx context.Context, a *agreement, id string, shard 
 	}
 }
 
-// skipped caches the events that read sides have skipped. Compaction must keep these events so that they can be
-// replayed. The cache only grows, until a change of the settings or read sides resets it.
+// skipped caches the events that read sides have failed to handle and skipped. Compaction must keep those events, so
+// that an operator can replay them later. The cache only grows, until compaction starts over.
 type skipped struct {
 	numbers map[string][]int64 // the skipped event numbers of each entity stream
 	count   int                // the total number of skipped events
-	next    map[string]int64   // for each read side, where to resume reading its list of skipped events
+	next    map[string]int64   // per read side, how far we have read the stream that lists the events it skipped
 }
 
 const maxSkipped = 100_000
@@ -151,7 +152,7 @@ func newSkipped() skipped {
 	return skipped{numbers: make(map[string][]int64), next: make(map[string]int64)}
 }
 
-// readSkipped adds newly skipped events to the cache. Each read side records them as links in a stream of its own.
+// readSkipped adds newly skipped events to c.skipped. Each read side lists them as links in a stream of its own.
 func (c *Compactor) readSkipped(ctx context.Context) error {
 	s := &c.skipped
 	for id := range c.basis.Sides {

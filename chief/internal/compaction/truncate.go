@@ -15,10 +15,10 @@ import (
 )
 
 const (
-	// limitKey is the stream metadata key that says how many events to keep. It replaces $maxCount, which the server
-	// would enforce without waiting for read sides.
+	// limitKey is our own stream metadata key for how many events to keep. We use it instead of $maxCount, with which
+	// the server would remove events even if a read side has not handled them yet.
 	limitKey = "chiefKeepEvents"
-	// noEvent is passed instead of an event number to replace a stream's $maxCount without truncating the stream.
+	// noEvent, used as the number of the last handled event, means that none is known, so nothing is truncated.
 	noEvent = -1
 	// maxWrites limits how many streams are truncated concurrently.
 	maxWrites = 32
@@ -50,8 +50,8 @@ func (c *Compactor) truncateAll(ctx context.Context, handled map[string]int64) e
 	return cmp.Or(c.checkConnection(), context.Cause(ctx))
 }
 
-// truncate updates a stream's metadata to hide the events that are no longer needed, given that all read sides have
-// reached event number handled. It retries if someone else changes the metadata concurrently.
+// truncate hides a stream's old events by updating its metadata. handled is the number of the last event that all read
+// sides have processed. If someone else changes the metadata at the same time, truncate retries.
 func (c *Compactor) truncate(ctx context.Context, stream string, handled int64) error {
 	for c.checkConnection() == nil {
 		before, err := c.client.Metadata(ctx, stream, leader)
@@ -114,9 +114,9 @@ func (c *Compactor) replaceMetadata(ctx context.Context, stream string, before, 
 func (c *Compactor) compacted(m eventstore.StreamMetadata, stream string, handled int64) eventstore.StreamMetadata {
 	if m.MaxCount > 0 {
 		if len(c.basis.Sides) == 0 {
-			return m // without read sides, the server can enforce $maxCount itself
+			return m // there are no read sides to wait for, so let the server remove old events
 		}
-		// Take over the limit from the server, which would remove events that a read side has not handled yet.
+		// Replace $maxCount with a limit that we enforce. The server would remove events that a read side still needs.
 		count := m.MaxCount
 		m.MaxCount = 0
 		m.Custom = withLimit(m.Custom, count)
@@ -135,10 +135,11 @@ func (c *Compactor) compacted(m eventstore.StreamMetadata, stream string, handle
 		return m
 	}
 
-	// Keep the configured number of events, and everything from the first skipped event onward.
+	// Keep the configured number of events. Also keep any that a read side has skipped, and all later ones.
 	first := handled + 1 - keep
 	for _, skipped := range c.skipped.numbers[stream] {
-		// Ignore a skipped event that is already truncated. A new read side can still receive it from $all.
+		// It is too late to keep an event that is already truncated. Such events can be listed here, because a new read
+		// side still finds them in $all.
 		if skipped >= m.TruncateBefore {
 			first = min(first, skipped)
 		}
@@ -150,8 +151,8 @@ func (c *Compactor) compacted(m eventstore.StreamMetadata, stream string, handle
 	return m
 }
 
-// isPerStreamLimit reports whether a stream's $maxCount must be preserved as a per-stream limit. That is unnecessary
-// only if the service-wide limit has the same value and applies to all streams.
+// isPerStreamLimit reports whether a stream that keeps maxCount events needs a limit of its own. It needs none if the
+// default for all streams is the same number.
 func (c *Compactor) isPerStreamLimit(maxCount int64) bool { return !c.existing || maxCount != c.keep }
 
 // withLimit returns a copy of a stream's custom metadata in which the number of events to keep is set.

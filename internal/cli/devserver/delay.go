@@ -6,34 +6,34 @@ import (
 )
 
 const (
-	// maxDelay is the longest delay that can be requested. A delay's memory use grows with its length.
+	// maxDelay limits how far projections or indexes can be made to lag. A longer lag takes more memory to track.
 	maxDelay = 10 * time.Minute
-	// A delay's timer ticks every tenth of the delay, but no faster or slower than these limits.
+	// These are the shortest and the longest interval at which delayed events are released.
 	minInterval, maxInterval = 5 * time.Millisecond, 100 * time.Millisecond
 )
 
 // delay makes projections or indexes lag behind the log by a fixed time.
 //
-// A node can only hold back new events until the hold is released. To turn that into a steady lag, delay takes a new
-// hold at short intervals, and releases each hold once its events are old enough.
+// A node has no setting for that. It only offers a "hold", which keeps new events from being processed until it is
+// released. So delay starts a new hold at short intervals, and releases each one when its events are old enough.
 //
 // The zero value is no delay. Its methods must not be called concurrently.
 type delay struct {
 	by      time.Duration
 	hold    func() (releases []func())
-	holds   []hold        // the active holds, oldest first; the background goroutine owns them while it runs
+	holds   []hold        // oldest first; only the background goroutine may use this while it runs
 	stop    chan struct{} // closing it stops the background goroutine; nil if there is no such goroutine
 	stopped chan struct{}
 }
 
-// hold keeps the nodes from projecting or indexing newer events, until its release functions are called.
+// hold is one pause of the projections or indexes. Events written after it began wait until releases are called.
 type hold struct {
 	at       time.Time
 	releases []func()
 }
 
-// set changes the length of the delay, including for events that are already held back. take must hold back new events
-// on each running node, and return the functions that release them.
+// set changes how long events are delayed, including those that are already waiting. The callback take must pause the
+// processing of new events on each running node, and return the functions that resume it.
 func (d *delay) set(by time.Duration, take func() (releases []func())) {
 	if d.stop != nil {
 		close(d.stop)
@@ -54,7 +54,7 @@ func (d *delay) set(by time.Duration, take func() (releases []func())) {
 	go d.run()
 }
 
-// renew makes the delay apply to a node that has just started.
+// renew applies the current delay again. Call it after starting a server node, so that the new node lags too.
 func (d *delay) renew() { d.set(d.by, d.hold) }
 
 // remove removes the delay, and releases all events that were held back.
@@ -79,7 +79,8 @@ func (d *delay) step() {
 	releases := d.hold()
 	d.holds = append(d.holds, hold{time.Now(), releases})
 
-	// A hold covers the events written until the next hold was taken, so its age is measured from that later time.
+	// Release an entry of d.holds only when the next entry is d.by old. Releasing it lets through all events written
+	// before that next entry, and the newest of them must have waited long enough too.
 	due := 0
 	for due+1 < len(d.holds) && time.Since(d.holds[due+1].at) >= d.by {
 		due++
@@ -87,7 +88,6 @@ func (d *delay) step() {
 	d.release(due)
 }
 
-// release releases the n oldest holds.
 func (d *delay) release(n int) {
 	for _, h := range d.holds[:n] {
 		for _, release := range h.releases {

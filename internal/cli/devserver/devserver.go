@@ -62,7 +62,7 @@ type Server struct {
 	connections *gate.Gate
 	done        <-chan struct{}
 
-	// mu serializes changes to the nodes and faults. Only a reset keeps it locked while waiting for an election.
+	// mu serializes changes to the nodes and the faults. Only a server reset holds it while waiting for an election.
 	mu                   lock
 	nodes                nodes
 	projections, indexes delay
@@ -183,7 +183,8 @@ func (s *Server) Close() error {
 
 // closeNodes clears all injected faults and stops the nodes. The caller must hold s.mu.
 func (s *Server) closeNodes() (err error) {
-	s.connections.Cut() // disconnect first, or lifting a pause would let its blocked requests through
+	// Disconnect the clients before unblocking traffic. Otherwise, the requests that were stuck would go through.
+	s.connections.Cut()
 	s.connections.Open()
 	s.projections.remove()
 	s.indexes.remove()

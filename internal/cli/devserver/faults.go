@@ -140,8 +140,8 @@ func asCluster(n nodes) (*server.Cluster, error) {
 	return nil, errors.New("this fault requires a cluster: start the server with --cluster 3")
 }
 
-// inCluster wraps a node operation f that requires a cluster, so that it returns an error on a single server. When f
-// succeeds, the node's new state is recorded by setting flags[id] to value.
+// inCluster wraps f, an action such as pausing a node, so that it fails unless the server is a cluster. After f
+// succeeds, the wrapper sets flags[id] to value, for example to remember that the node is now paused.
 func (s *Server) inCluster(f func(c *server.Cluster, id int) error, flags map[int]bool, value bool) func(id int) error {
 	return func(id int) error {
 		c, err := asCluster(s.nodes)

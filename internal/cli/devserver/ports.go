@@ -30,7 +30,8 @@ func (s *Server) startOnFreePorts() (err error) {
 	} else if s.cfg.Port != nil {
 		port = randomPort()
 	}
-	// Use the default TCP port only with the default gRPC port. Otherwise, the two could reach different servers.
+	// With a custom gRPC port, avoid the default TCP port too. Otherwise, clients that use the default ports could
+	// reach this server over TCP, but another one over gRPC.
 	if port != StandardPort {
 		tcp = randomTCPPort(port)
 	}

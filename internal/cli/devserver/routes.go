@@ -147,8 +147,8 @@ func (s *Server) state() state {
 	return st
 }
 
-// statusError is an error that carries the HTTP status to respond with. Errors of other types get 409 Conflict, which
-// means that the fault is not possible right now.
+// statusError is an error that carries the HTTP status to respond with. Any other error gets 409 Conflict, which means
+// that the requested failure can't be simulated right now.
 type statusError struct {
 	error
 	status int

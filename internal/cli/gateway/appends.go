@@ -120,7 +120,7 @@ func (a *appends) release(id messages.ID) {
 	}
 }
 
-// releaseAll frees the capacity held by appends that never got a reply. Call it only after the bridge has stopped.
+// releaseAll stops counting unanswered appends against the limits. Call it only after the bridge has stopped.
 func (a *appends) releaseAll() {
 	for id := range a.pending { // no lock is needed, because no other goroutine changes the map by now
 		a.release(id)

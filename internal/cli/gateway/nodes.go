@@ -79,7 +79,7 @@ func newNodes(cfg *Config) (*nodes, error) {
 	return n, nil
 }
 
-// dial connects to the presumed leader, and returns a new bridge and the node's address. The bridge logs to log.
+// dial connects to the presumed leader. It returns a new bridge (TCP-to-gRPC translator) and the node's address.
 func (n *nodes) dial(ctx context.Context, log *slog.Logger) (b *bridge.Bridge, addr string, err error) {
 	if advertised := n.leader.Load(); advertised != nil {
 		// Give the advertised leader only a quarter of the timeout. Its address may be reachable only inside the

@@ -43,7 +43,7 @@ func (s *session) Write(b []byte) (int, error) {
 		if s.disconnectIfNotLeader(&f) {
 			out, done = append(out, b[done:start]...), end
 		} else if changed {
-			// Encoding cannot hit the size limit, because a rewritten frame is either small or no larger than before.
+			// Ignore the "too large" error. Our changes above never grow a frame, except for one short error text.
 			out, _ = messages.AppendFrame(append(out, b[done:start]...), f.ID, nil, messages.Raw(f.Command, f.Body))
 			done = end
 		}
@@ -64,9 +64,9 @@ func (s *session) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-// disconnectIfNotLeader reports whether f is a "not the leader" reply, and if so disconnects the client. The client
-// then reconnects and resends its request. The caller must drop the reply, which would redirect the client to the
-// leader's HTTP port.
+// disconnectIfNotLeader disconnects the client and returns true if f is a "not the leader" reply. The client will
+// reconnect and resend its request. Don't forward such a reply, or the client would switch to the leader's HTTP port,
+// which does not speak its protocol.
 func (s *session) disconnectIfNotLeader(f *messages.Frame) bool {
 	if f.Command != messages.NotHandled {
 		return false
@@ -102,7 +102,7 @@ var repliesWithTombstones = map[messages.Command]proto.Message{
 	messages.PersistentSubscriptionStreamEventAppeared: (*pb.PersistentSubscriptionStreamEventAppeared)(nil),
 }
 
-// encodedDeleted is a tombstone's event number in protobuf encoding. Searching for it avoids decoding every reply.
+// encodedDeleted is the protobuf form of the "stream deleted" event number. Only replies that contain it need decoding.
 var encodedDeleted = binary.AppendUvarint(nil, uint64(messages.DeletedNumber))
 
 // narrow adapts a reply for a client with 32-bit event numbers, and reports whether it replaced the body. Only a
@@ -127,8 +127,8 @@ func narrow(f *messages.Frame) bool {
 	return true
 }
 
-// narrowFields replaces each 64-bit tombstone number in m with the 32-bit equivalent. It can safely check every int64
-// field, because no position or timestamp is that large.
+// narrowFields replaces the special event number that means "stream deleted" with its 32-bit form, everywhere in m. It
+// can safely check every int64 field, because no position or timestamp ever reaches that huge value.
 func narrowFields(m protoreflect.Message) {
 	m.Range(func(field protoreflect.FieldDescriptor, v protoreflect.Value) bool {
 		switch {

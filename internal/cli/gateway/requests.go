@@ -17,7 +17,7 @@ import (
 )
 
 const (
-	maxAppend  = 17 << 20  // the byte limit for an append request; a server's largest event fits
+	maxAppend  = 17 << 20  // the byte limit for an append request, enough for the largest event that servers accept
 	maxRequest = 128 << 10 // the byte limit for any request other than an append
 	maxEvents  = 100_000   // the event limit for an append; even an empty 2-byte event uses about 100 bytes of memory
 )
@@ -82,8 +82,7 @@ func (s *session) peekHead() (head, error) {
 	return head{messages.Command(b[prefixSize]), b[prefixSize+1], messages.ID(b[prefixSize+2:]), int(size)}, nil
 }
 
-// readRequest reads one request from the client and checks it. An accepted request is left in s.unread for the bridge.
-// The gateway answers a rejected request itself.
+// readRequest reads one request from the client. It either queues it in s.unread to be forwarded, or rejects it.
 func (s *session) readRequest() error {
 	h, err := s.peekHead()
 	if err != nil {
@@ -111,8 +110,8 @@ func (s *session) readRequest() error {
 
 	f, err := s.readRest(h, id)
 	forward := false
-	// Check for shutdown only after registering the append. Otherwise, a shutdown could miss a forwarded append and
-	// close the connection before its reply.
+	// Check for shutdown only now that an append has been added to s.appends. A shutdown waits only for the appends
+	// listed there, so it could otherwise close the connection before this one is answered.
 	if err == nil && s.ctx.Err() == nil {
 		forward, err = s.check(h.id, &f)
 	}
@@ -127,8 +126,8 @@ func (s *session) readRequest() error {
 // readRest reads the part of a frame that follows header h. It rebuilds the whole frame in s.request, with id as the
 // correlation ID.
 func (s *session) readRest(h head, id messages.ID) (messages.Frame, error) {
-	// A request without credentials inherits them from the last Authenticate, as on a real server. They apply
-	// immediately, even if they are wrong. Otherwise, a client with a wrong password would continue anonymously.
+	// If the request has no credentials, add those from the client's last login, as a real server does. Do so even if
+	// they were wrong. Otherwise, a client with a wrong password would carry on as an anonymous user.
 	var login []byte
 	if h.flags&flagCredentials == 0 && h.command != messages.Authenticate {
 		login = s.login
@@ -146,8 +145,8 @@ func (s *session) readRest(h head, id messages.ID) (messages.Frame, error) {
 	return messages.ParseFrame(s.request[prefixSize:])
 }
 
-// check reports whether a request may be forwarded to the bridge. If not, it sends the client an error reply under the
-// client's correlation ID id, or returns an error that closes the connection.
+// check reports whether request f may be forwarded. If not, check has already sent the client an error reply with the
+// given id, or it returns an error, which closes the connection.
 func (s *session) check(id messages.ID, f *messages.Frame) (forward bool, err error) {
 	switch {
 	case f.Trusted:
@@ -163,7 +162,7 @@ func (s *session) check(id messages.ID, f *messages.Frame) (forward bool, err er
 		}
 	case f.Command == messages.WriteEvents && countEvents(f.Body) > maxEvents:
 		return false, s.reject(id, tcpext.TooLarge.Text(fmt.Sprintf("the gateway allows at most %d events in an append", maxEvents)))
-	case f.Command == messages.TransactionStart: // only log it here, because the bridge sends the rejection
+	case f.Command == messages.TransactionStart: // unsupported; only log it, because the bridge sends the error reply
 		s.logRejection(tcpext.Unsupported.Text("transactions"))
 	case !s.bridge.HasCapacityFor(f.Command, s.g.cfg.MaxSubscriptions):
 		return false, s.reject(id, fmt.Sprintf("the gateway allows at most %d subscriptions per connection; raise --max-subscriptions", s.g.cfg.MaxSubscriptions))

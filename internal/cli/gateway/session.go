@@ -23,8 +23,8 @@ import (
 )
 
 const (
-	// heartbeatInterval is how often we send each client a heartbeat, even on a busy connection. Official clients
-	// disconnect after 2.25 s without a frame, and their own heartbeats go unanswered while we wait for the server.
+	// heartbeatInterval is how often the gateway sends each client a heartbeat, even on a busy connection. Otherwise, a
+	// slow database could leave the client without a frame for 2.25 s, and official clients then disconnect.
 	heartbeatInterval = 1500 * time.Millisecond
 	// clientTimeout is how long a client may stay silent, or take to read one chunk of data, before we disconnect it.
 	clientTimeout = 10 * time.Second
@@ -42,8 +42,8 @@ var (
 	errClosed     = errors.New("the bridge closed the connection")
 )
 
-// session wraps one client's connection, so that the gateway can check requests and rewrite replies. The bridge, which
-// translates the requests to gRPC, uses it in place of the socket.
+// session wraps one client's socket, so that the gateway can check each request that is read from it and rewrite each
+// reply that is written to it. The bridge field translates those requests into gRPC calls.
 type session struct {
 	net.Conn
 	g      *Gateway
@@ -61,8 +61,8 @@ type session struct {
 	// These fields need no lock, because only Read uses them.
 	in      *bufio.Reader
 	login   []byte // the encoded credentials from the client's last Authenticate request
-	request []byte // the most recent request, encoded for the bridge
-	unread  []byte // the part of the request that the bridge has not read yet
+	request []byte // the most recent request, encoded as Read returns it
+	unread  []byte // the part of request that Read has not returned yet
 
 	writeLock    chan struct{} // a mutex that serializes writes to the socket, and guards writesClosed
 	writesClosed bool          // once set, all further writes are discarded
@@ -103,7 +103,7 @@ func (g *Gateway) serve(ctx context.Context, nc net.Conn) {
 	node := slog.String("node", s.node)
 	g.cfg.Logger.LogAttrs(ctx, slog.LevelInfo, "client connected", client, node)
 
-	served := make(chan struct{}) // closed when the bridge has stopped
+	served := make(chan struct{}) // closed when Serve, below, has returned
 	goroutines.Go(func() { s.drain(served) })
 	err = s.bridge.Serve(s) //nolint:contextcheck // drain ends it
 	close(served)
@@ -126,8 +126,8 @@ func (s *session) Close() error {
 	return s.Conn.Close()
 }
 
-// drain closes the connection and the bridge once the session is canceled. It first waits a limited time for the
-// replies to pending appends, so that the client does not have to resend those appends.
+// drain shuts the session down gracefully once it is canceled. Before it disconnects, it waits a limited time for the
+// replies to pending appends. Otherwise, the client would have to resend those appends.
 func (s *session) drain(served <-chan struct{}) {
 	<-s.ctx.Done()
 	cause := context.Cause(s.ctx)
@@ -184,8 +184,8 @@ func (s *session) write(frames []byte) error {
 	}
 
 	for part := range slices.Chunk(frames, writeSize) {
-		// Heartbeats cannot get through during a long write, so the client has nothing to answer. Do not time it out
-		// for silence as long as it keeps reading.
+		// Extend the read timeout while the client downloads a large reply. An idle client shows that it is alive by
+		// answering our heartbeats, but we cannot send any until this write ends.
 		if len(frames) > writeSize {
 			until := time.Now().Add(clientTimeout + heartbeatInterval)
 			s.extendedReadDeadline.Store(&until)

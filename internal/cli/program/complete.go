@@ -63,7 +63,8 @@ func CompleteNames(parser *kong.Kong, args []string, names func(Request) []strin
 	return true
 }
 
-// complete returns the completions for the last of words. If that word should be a file name, it sets files instead.
+// complete returns the shell completions for a command line, whose last word is the one being typed. The files result
+// is true if the shell should offer file names instead.
 func complete(root *kong.Node, words []string, names func(Request) []string) (found []string, files bool) {
 	r, onlyArguments := parseWords(root, words[:len(words)-1])
 	r.Prefix = words[len(words)-1]

@@ -7,7 +7,8 @@ import (
 	"github.com/alecthomas/kong"
 )
 
-// completeForBash returns the completions for a raw bash command line. They will replace end, a suffix of line.
+// completeForBash returns the completions for a raw bash command line. The end parameter is the text at the end of the
+// line that bash will replace with a completion.
 //
 // Bash needs special handling because it also splits words at ":", "=" and "@", and leaves all quoting to us.
 func completeForBash(root *kong.Node, line, end string, names func(Request) []string) (found []string, files bool) {

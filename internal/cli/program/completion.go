@@ -42,7 +42,8 @@ var completionScripts = map[string]string{
 }
 complete -o default -F _PROGRAM PROGRAM
 `,
-	// When saved in $fpath, the script is autoloaded at the first Tab, and its last line must then run the completion.
+	// The zsh script ends with an "if" because it can be loaded in two ways. If it is sourced, it only registers its
+	// function. If zsh loads it from $fpath because the user pressed Tab, it must call the function right away.
 	"zsh": `#compdef PROGRAM
 _PROGRAM() {
   local word=$PREFIX

@@ -21,8 +21,8 @@ import (
 // password of a connection string, but any code might quote all or part of a connection string that was passed as
 // something else, such as a file or stream name. The zero value knows no passwords.
 type Passwords struct {
-	misplaced []string // the passwords to redact, in lower case, both plain and in each escaped form
-	targets   []string // the connection strings that were passed where one is expected
+	misplaced []string // passwords passed in the wrong place, and their escaped forms, all in lower case
+	targets   []string // connection strings passed in the right place, such as --connect
 }
 
 // ownVariable matches the names of the environment variables that eventstore and chief read.
@@ -31,8 +31,8 @@ var ownVariable = regexp.MustCompile(`^(GOEVENTSTORE_(URL|PASSWORD)$|CHIEF_|COS_
 // FindPasswords looks for passwords in the arguments and environment variables of a program. parsed may be nil.
 func FindPasswords(parsed *kong.Context, args, environ []string) (p Passwords) {
 	values := slices.Clone(args)
-	// exempt excludes a value from redaction because it was passed in the right place. Its password is often an
-	// ordinary word such as "admin", and redacting that word would garble unrelated messages.
+	// exempt turns off redaction for a URL that was passed where one is expected. The password in a URL is often an
+	// ordinary word such as "admin", and redacting that word everywhere would garble unrelated messages.
 	exempt := func(value string) {
 		if i := slices.IndexFunc(values, func(v string) bool { return v == value || strings.HasSuffix(v, "="+value) }); i >= 0 {
 			values = slices.Delete(values, i, i+1)
@@ -67,7 +67,8 @@ func FindPasswords(parsed *kong.Context, args, environ []string) (p Passwords) {
 	}
 
 	for _, text := range p.targets {
-		// Keep redacting a string like kurrentdb://admin:1234. The gateway logs it, and its port is likely a password.
+		// In kurrentdb://admin:1234, the user probably forgot "@host", so the "port" is really a password. Do not
+		// exempt such a string from redaction, or the gateway would log the password as part of an address.
 		if t, _ := target.Parse(text); !strings.HasPrefix(t.Addr, "admin:") && !strings.HasPrefix(t.Addr, "ops:") {
 			exempt(text)
 		}
@@ -147,8 +148,8 @@ var urlPassword = regexp.MustCompile(`(://[^\s:@/]*:)\S*@`)
 // minFragment is the length in bytes of the shortest password fragment that is redacted.
 const minFragment = 4
 
-// hide replaces misplaced passwords in message with "...". A message may quote only part of a password, so hide
-// replaces any run of whole words that occurs in a password and has at least minFragment bytes.
+// hide replaces misplaced passwords in message with "...". It also replaces parts of a password, because a message may
+// quote only a part. Either way, the match must consist of whole words and be at least minFragment bytes long.
 func (p Passwords) hide(message string) string {
 	if len(p.misplaced) == 0 {
 		return message
@@ -158,9 +159,9 @@ func (p Passwords) hide(message string) string {
 	inWord := func(i int) bool { return 0 < i && i < len(text) && isWordByte(text[i-1]) && isWordByte(text[i]) }
 	var b strings.Builder
 	for i := 0; i < len(text); {
-		// Find the longest text at i that occurs in a password, and then shorten it to whole words.
+		// Count how many bytes, starting at i, match part of a password. Shorten the match if it ends in mid-word.
 		n := 0
-		if !inWord(i) && text[i] != '"' { // keep the quotation marks that the message puts around a value
+		if !inWord(i) && text[i] != '"' { // don't redact the opening quote of a quoted password
 			n = sort.Search(len(text)-i, func(n int) bool {
 				return !slices.ContainsFunc(p.misplaced, func(form string) bool { return strings.Contains(form, text[i:i+n+1]) })
 			})
@@ -240,7 +241,8 @@ func CheckCommandLine(parsed *kong.Context, err error) error {
 	hasLogin := slices.ContainsFunc(parsed.Flags(), IsConnectionFlag)
 	mayBePassword := hasLogin || len(command.Positional) > 0 || !IsPlainWord(stray)
 	switch {
-	case suggestion.MatchString(text): // a near miss of a command or flag name is a typo, so it is safe to quote
+	// Show a "did you mean" error as it is. The argument that it quotes is a mistyped name, not a password.
+	case suggestion.MatchString(text):
 		return err
 	case strings.HasPrefix(text, "unknown flag ") && !plainFlag.MatchString(text):
 		return fmt.Errorf("unknown flag, %s: write --flag VALUE as two arguments, and see %s --help", hidden, command.FullPath())

@@ -32,8 +32,8 @@ func newTimeoutQueue() timeoutQueue {
 	return l
 }
 
-// replyAtTimeout delays the reply to r until the commit timeout expires. It frees the request's events right away,
-// because they will not be written.
+// replyAtTimeout makes the client of a timed-out write wait for its reply until the commit timeout has really passed,
+// as on EventStoreDB. The request's events are no longer needed, so their memory is freed right away.
 func (w *writer) replyAtTimeout(r *Request) {
 	r.Requester.BodyReleased(r.Size)
 	r.Size = 0

@@ -54,17 +54,18 @@ func (w *writer) delete(r *Request) error {
 
 // undeletion describes how to reopen a soft-deleted stream when a client writes to it again.
 type undeletion struct {
-	stream string // empty if there is nothing to reopen
+	stream string // the stream to undelete, or "" if there is none
 	from   int64  // the first event number that becomes readable
 }
 
-// undeletionFor returns which soft-deleted stream, if any, is reopened by a write to stream.
+// undeletionFor returns the soft-deleted stream, if any, that a write brings back into use. A write to "orders"
+// undeletes "orders", and so does a write to its metadata stream, "$$orders".
 func (w *writer) undeletionFor(stream string, d *decision) (undeletion, error) {
 	if d.info.softDeleted {
 		return undeletion{stream: stream, from: d.info.Last + 1}, nil
 	}
 
-	// Writing metadata also reopens the stream that the metadata describes.
+	// Writing a stream's metadata also undoes a soft delete, so check whether this is a metadata stream.
 	of, ok := strings.CutPrefix(stream, metaPrefix)
 	if !ok {
 		return undeletion{}, nil
@@ -74,7 +75,8 @@ func (w *writer) undeletionFor(stream string, d *decision) (undeletion, error) {
 		return undeletion{}, err
 	}
 
-	// If the stream was also hard-deleted, EventStoreDB continues numbering after the tombstone, so we do too.
+	// A stream can be soft-deleted and then hard-deleted, which gives it the highest possible event number.
+	// EventStoreDB still undeletes it from that number plus one, so we do too.
 	if info.Deleted {
 		return undeletion{stream: of, from: w.node.Dialect.SoftDeleteNumber() + 1}, nil
 	}

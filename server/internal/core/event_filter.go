@@ -27,7 +27,7 @@ type Filter struct {
 	prefixes []string         // an event needs to match only one
 	pattern  *pattern.Pattern // nil if the filter has prefixes
 	source   string           // the pattern's text, for error messages
-	steps    int              // regex matching steps used since the caller last yielded
+	steps    int              // regex work done since the last call of ResetBudget
 }
 
 // NewFilter reads a filter from a request. It returns nil for a filter that selects all events, and false for an
@@ -43,7 +43,7 @@ func NewFilter(m *pb.Filter) (f *Filter, ok bool) {
 
 	of := groups.Filter{ByType: context == pb.Filter_EventType, Prefixes: m.GetData(), DotNet: true}
 	if kind == pb.Filter_Regex {
-		of.Regexp = m.GetData()[0] // an empty regex falls back to the empty prefix, which also matches all
+		of.Regexp = m.GetData()[0] // if this is "", Prefixes applies instead, and its "" matches every event
 	}
 
 	f, err := CompileFilter(&of)

@@ -37,7 +37,8 @@ func (w *writer) redirect(request *Request) {
 		return
 	default:
 		request.NotReady = true
-		request.Answer = RejectedWrite(messages.CommitTimeout, -1) // some callers ignore NotReady
+		// Set Answer to a failure too, because some callers ignore NotReady.
+		request.Answer = RejectedWrite(messages.CommitTimeout, -1)
 	}
 	w.reply(request)
 }

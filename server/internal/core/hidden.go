@@ -20,8 +20,8 @@ func (d *Rules) HiddenFromAll(stream string) bool {
 	return stream == epochStream || isGroupState
 }
 
-// hiddenFromPlainRead reports whether an unfiltered read of $all omits the events of a stream. The unfiltered case
-// needs its own rule, because 20.10 hides the epoch stream only there.
+// hiddenFromPlainRead reports whether an unfiltered read of $all omits the events of a stream. It omits the same
+// streams as a filtered read. When we emulate EventStoreDB 20.10, it also omits the stream of leader elections.
 func (d *Rules) hiddenFromPlainRead(stream string) bool {
 	return d.HiddenFromAll(stream) || d.Generation == Generation20 && stream == epochStream
 }

@@ -88,8 +88,8 @@ func (w *writer) beginLarge(r *Request) {
 	d, err := w.decide(w.rules(r), r.Write.Stream, r.Write.Expected, r.Write.Events)
 	switch {
 	case err != nil || w.fatal != nil || d.info.softDeleted:
-		// Fall back to an ordinary commit, which reports errors. It also handles a soft-deleted stream, whose new
-		// metadata must be stored atomically with the events.
+		// Write the append in one piece instead of in chunks. That path already knows how to report an error. It can
+		// also undo a soft delete, which requires storing new metadata atomically with the events.
 		w.commit([]*Request{r})
 		return
 	case d.result != accepted:

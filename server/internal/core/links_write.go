@@ -65,7 +65,8 @@ func (w *writer) writeLink(l *Link, now time.Time) error {
 		return err
 	}
 
-	// A new stream needs metadata first. After a projection reset, we also write metadata to hide the old links.
+	// Write the stream's metadata first in two cases. A new stream needs it, to let everyone read the stream. After a
+	// projection reset, it truncates the stream, so that readers no longer see the old links.
 	truncate, err := w.beginsEpoch(l, info.Last)
 	if err != nil {
 		return err
@@ -91,8 +92,8 @@ func (w *writer) writeLink(l *Link, now time.Time) error {
 	return nil
 }
 
-// beginsEpoch reports whether l is the first link in its stream since the projection was reset. It compares the epoch
-// of l with the epoch of the stream's latest link, ignoring events that users wrote.
+// beginsEpoch reports whether l is the first link written to its stream since the projection was reset. Each link
+// carries an epoch, a number that grows with every reset, so l is the first if the previous link's epoch is lower.
 func (w *writer) beginsEpoch(l *Link, last int64) (begins bool, err error) {
 	if l.Epoch <= 0 || last < 0 {
 		return false, nil
@@ -105,7 +106,7 @@ func (w *writer) beginsEpoch(l *Link, last int64) (begins bool, err error) {
 		}
 		epoch, ok := LinkEpoch(e.Metadata)
 		begins = ok && epoch < l.Epoch
-		return !ok
+		return !ok // look past events that a user, not the projection, wrote to this stream
 	})
 	return begins, err
 }

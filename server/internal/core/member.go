@@ -25,7 +25,7 @@ type Member struct {
 	id            int
 	store         *store.Memory
 	gate          *gate.Gate
-	stagedAtStart int // how many replicated log entries the store already held at startup
+	stagedAtStart int // how many replicated log entries this node already had when it started
 	// changed wakes the writer when the cluster's state changes. Sends never block, and the channel is never closed.
 	changed   chan struct{}
 	term      atomic.Uint64 // the current term while this node is the leader, otherwise 0

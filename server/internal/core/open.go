@@ -25,7 +25,9 @@ func OpenStore(dir string) (store.Store, error) {
 // epoch record. Most of the log is read only on demand, so that a long log does not slow down startup.
 func (n *Node) recover() error {
 	switch first := n.Store.Tip().Commit < 0; {
-	case n.member != nil: // a cluster's first leader initializes the log, and its nodes never reload event IDs
+	// A cluster node has nothing to prepare here, because the cluster's first leader initializes the log. Unlike a
+	// standalone server, it does not reload the recent event IDs that are used to detect retries.
+	case n.member != nil:
 	case !first:
 		if err := n.writer.loadRecentIDs(); err != nil {
 			return err
@@ -49,12 +51,12 @@ func (w *writer) beginLog() error {
 	return w.store.Commit()
 }
 
-// beginEpoch writes an epoch record, as EventStoreDB does each time it starts. Reads skip the record. After a backup is
-// restored, it occupies the position of the first lost event.
+// beginEpoch writes an epoch record to mark a server start, as EventStoreDB does. Reads skip it, but it takes up a
+// position. So after a backup is restored, no new event gets the position of the first event that was lost.
 func (w *writer) beginEpoch() {
 	w.beginBatch()
 
-	// The record's kind is Pending so that earlier releases can still read the database.
+	// Reuse the record kind Pending, which reads skip. Earlier releases could not read a database with a new kind.
 	_, err := w.stagePlaceholder(store.Pending, quorum.EpochSize)
 	if err == nil {
 		err = w.store.Commit()

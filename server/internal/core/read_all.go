@@ -20,7 +20,7 @@ const (
 	textBeyondTheEnd    = "Requested position %d is greater than writer checkpoint %d when requesting to read previous record from TF."
 )
 
-// noRecordEndsBelow is the size of the smallest log record, so a backward read from a lower position finds nothing.
+// noRecordEndsBelow is the lowest log position at which a record can end. A backward read from below it finds nothing.
 const noRecordEndsBelow = 8
 
 // AppendAllPage reads a page of the log and appends the body of the reply to b. w is nil for a read without a filter.
@@ -72,7 +72,7 @@ type allReader struct {
 	take func(r *store.Record, event, link []byte) (more bool)
 
 	left     int32          // how many more events fit on the page
-	window   *Window        // nil without a filter
+	window   *Window        // the filter and its scan limit, or nil for an unfiltered read
 	full     bool           // a limit ended the page, so more events may follow
 	resolve  bool           // whether to resolve links
 	last     store.Position // position of the last event added or skipped
@@ -142,7 +142,8 @@ func (r *allReader) read(m *messages.AllRead) error {
 	return r.forward(store.Position{Commit: m.Commit, Prepare: m.Prepare})
 }
 
-// source returns the store to read events from. It reuses record buffers unless the caller keeps the records.
+// source returns the store to read events from. Normally this is a store that reuses each record's memory, to save
+// allocations. That is unsafe with a take callback, which may keep the records.
 func (r *allReader) source() store.Store {
 	if r.take != nil {
 		return r.Store
@@ -150,8 +151,8 @@ func (r *allReader) source() store.Store {
 	return r.LendingStore()
 }
 
-// forward fills the page with the events at and after from. The commit position must be a record boundary, except that
-// any position past the last commit gives an empty page.
+// forward fills the page with events, oldest first, starting at from. from.Commit must be a record boundary, except
+// that a position past the last commit gives an empty page.
 func (r *allReader) forward(from store.Position) error {
 	if from.Commit > r.At {
 		return nil
@@ -179,8 +180,8 @@ func (r *allReader) forward(from store.Position) error {
 	return err
 }
 
-// endOfLast returns the log position just past the page's last event, measured from where the event was first written.
-// The next record may start later than that, because a scavenge can leave gaps.
+// endOfLast returns the log position at which the page's last event ends. For an event in a transaction, this is the
+// end of the event's own record, not of the later commit record. A scavenge can leave a gap after that position.
 func (r *allReader) endOfLast() (int64, error) {
 	next, nextErr := r.nextRecordStart(r.last.Prepare + 1)
 	e, err := r.lastBefore(r.last.Next())
@@ -191,7 +192,7 @@ func (r *allReader) endOfLast() (int64, error) {
 	return min(end, next), cmp.Or(nextErr, err)
 }
 
-// backward fills the page with the events before end, newest first. The commit position must be a record boundary.
+// backward fills the page with the events before end, newest first. end.Commit must be a record boundary.
 func (r *allReader) backward(end store.Position) error {
 	switch {
 	case end.Commit > r.End:
@@ -218,15 +219,16 @@ func (r *allReader) backward(end store.Position) error {
 	}
 
 	r.page.NextCommit, r.page.NextPrepare = r.last.Commit, r.last.Prepare
-	// The page may stop inside a transaction. Resume after its commit record, so its earlier events are not skipped.
+	// Say the page stops halfway through a transaction. The next page must read the transaction's commit record again
+	// to find the remaining events. We are reading backward, so start that page at the end of the commit record.
 	if r.last.Commit != r.last.Prepare {
 		r.page.NextCommit += commitSize
 	}
 	return nil
 }
 
-// before converts the position of a backward read into an exclusive upper bound for scanning the store. If end is
-// inside a transaction, the bound includes the transaction's earlier events.
+// before returns the exclusive upper bound of the store scan for a backward read that starts at end. Say the previous
+// page stopped halfway through a transaction. The bound then lets the scan find the rest of that transaction.
 func (r *allReader) before(end store.Position) (store.Position, error) {
 	before := store.Position{Commit: end.Commit}
 	if end.Prepare >= end.Commit {
@@ -246,8 +248,8 @@ func (r *allReader) before(end store.Position) (store.Position, error) {
 	return before, err
 }
 
-// add adds a record to the page, unless it is hidden, filtered out or not an event. It reports whether to keep reading,
-// which stops on an error, at the requested count or scan limit, or when the page outgrows a TCP frame.
+// add adds a log record to the page, if it is an event that this read should return. It returns false to end the read,
+// either after an error or because the page has reached one of its limits.
 func (r *allReader) add(e *store.Record) bool {
 	if e.Kind != store.Event {
 		return true
@@ -262,7 +264,8 @@ func (r *allReader) add(e *store.Record) bool {
 				return false
 			}
 		}
-		if w.IsBudgetSpent() { // end the page early, because filtering blocks the connection's other requests
+		// End the page once the filter has used too much CPU time. The connection's other requests wait for this read.
+		if w.IsBudgetSpent() {
 			w.Left = 0
 		}
 		if !matched {
@@ -272,7 +275,8 @@ func (r *allReader) add(e *store.Record) bool {
 			return !r.full
 		}
 	} else if r.dialect.hiddenFromPlainRead(e.Stream) {
-		// Hidden events do not count toward the page size. Otherwise, a page in the middle of the log could be empty.
+		// Skip the events of internal streams that this read hides, and do not count them toward the page size.
+		// Otherwise, a long run of them would produce an empty page in the middle of the log.
 		r.last = e.Position()
 		r.advanced = true
 		return true
@@ -310,8 +314,8 @@ func (v View) CanReadFrom(commit int64) (bool, error) {
 	return begins || commit == 0, err
 }
 
-// isRecordBoundary reports whether a read may start at position, which requires that a record starts there or an event
-// ends there. Both cases are needed, because a large append leaves a gap in the log before its first event.
+// isRecordBoundary reports whether a read may start at position: a record must start there, or an event must end there.
+// The two are usually the same place. They differ where the log has a gap, as it does before a large append.
 func (v View) isRecordBoundary(position int64) (bool, error) {
 	// A scavenge may have removed the record, so like EventStoreDB we accept any position in the scavenged range.
 	begin, err := v.nextRecordStart(position)

@@ -84,8 +84,8 @@ func failedPage(result messages.ReadStreamResult, last int64, text string) messa
 	return messages.StreamPage{Result: result, Next: -1, Last: last, EndOfStream: true, Error: text}
 }
 
-// eventDecoder collects the decoded events of a page for the HTTP API. It also adds up their size in the TCP encoding,
-// because HTTP rejects any page that would not fit in a TCP frame.
+// eventDecoder collects the decoded events of a page for the HTTP API. It also adds up the size that they would have
+// over TCP, because the server applies the same page size limit to both protocols.
 type eventDecoder struct {
 	events []messages.ResolvedEvent
 	names  messages.Names
@@ -98,7 +98,7 @@ func (d *eventDecoder) takeIndexed(_ *store.Record, event, link []byte) bool {
 	return d.decode(event, link, 0)
 }
 
-// takeResolved collects an event from a read of $all. Its size includes the two log positions that are sent with it.
+// takeResolved collects an event from a read of $all. The event's two log positions count toward the page's size.
 func (d *eventDecoder) takeResolved(r *store.Record, event, link []byte) bool {
 	return d.decode(event, link, 2+protowire.SizeVarint(uint64(r.Commit))+protowire.SizeVarint(uint64(r.Prepare)))
 }
@@ -147,7 +147,7 @@ type pageReader struct {
 	// Each event is encoded into b, unless take is set. Then take receives the event instead.
 	b    []byte
 	take func(r *store.Record, event, link []byte) (more bool)
-	lent bool // take does not keep the records, so their memory can be reused
+	lent bool // whether a record's memory may be reused once the take callback returns
 
 	resolveLinks bool
 	last         int64 // number of the last event added, or -1 if there is none yet
@@ -193,7 +193,8 @@ func (e *pageReader) forward(m *messages.StreamRead, info *StreamInfo) (messages
 		p.EndOfStream = p.Next > info.Last
 	}
 
-	// From 20.6 on, if every event on the page has expired, the next page starts at the first unexpired event.
+	// If the page is empty because its events are older than the stream's maximum age, point the next page at the first
+	// event that has not expired. EventStoreDB does this from version 20.6 on.
 	if e.last < 0 && info.maxAge > 0 && e.dialect.Generation >= Generation20 {
 		var err error
 		p.Next, err = e.firstUnexpired(m.Stream, info, max(m.From, info.Min))
@@ -298,8 +299,8 @@ func (e *pageReader) append(r *store.Record, event, link []byte) bool {
 		return !e.full
 	}
 
-	// Stop once the page outgrows a TCP frame. EventStoreDB keeps adding events, but a client that enforces the frame
-	// limit rejects the page either way.
+	// Stop adding events once the page is too large for a TCP frame. EventStoreDB would add the rest, but that is
+	// wasted work: the page is already over the limit, so a client that enforces the limit will reject it.
 	e.b = messages.AppendIndexed(e.b, 1, event, link)
 	e.full = len(e.b) > messages.MaxFrame
 	return !e.full

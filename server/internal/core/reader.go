@@ -136,11 +136,11 @@ func (v View) Event(stream string, number int64) (messages.ReadEventResult, *sto
 	return messages.ReadEventSuccess, found, nil
 }
 
-// missingMetadata adjusts the result of a read that found no event. If the read asked for the metadata of an existing
-// stream, EventStoreDB reports success without an event, so we do too.
+// missingMetadata adjusts the result of a read that found no event. If the read asked for a metadata event of an
+// existing stream, EventStoreDB answers with success and no event, so we do too. Otherwise, the result is unchanged.
 func (v View) missingMetadata(stream string, result messages.ReadEventResult) (messages.ReadEventResult, error) {
-	// Up to 20.10, EventStoreDB treats any name that starts with "$" as a metastream, and strips two characters to get
-	// the stream's name. It counts those characters in UTF-16 code units.
+	// Find the stream that the metadata belongs to: "$$orders" belongs to "orders". Up to 20.10, EventStoreDB checks
+	// only the first "$", so "$xorders" works too. The "x" can be any character that fits in one UTF-16 code unit.
 	rest, ok := strings.CutPrefix(stream, "$")
 	second, size := utf8.DecodeRuneInString(rest)
 	isMetaPrefix := second == '$' || v.dialect.Generation < Generation2110

@@ -55,8 +55,8 @@ func newReplication(m *Member) *replication {
 	return r
 }
 
-// followCluster brings this node up to date with the cluster. Taking the cluster's lock does all the work: it applies
-// new log entries, leader changes and replies to forwarded requests.
+// followCluster brings this node up to date with the cluster. It only locks and unlocks, because lockCluster also
+// applies any new log entries, leader changes and replies to forwarded requests.
 func (w *writer) followCluster() {
 	w.lockCluster()
 	w.unlockCluster()
@@ -120,12 +120,12 @@ func (w *writer) unlockCluster() {
 	r.timer.Reset(time.Until(due))
 }
 
-// canTimeOut reports whether a request may time out while it waits for a majority. A projection's links may not: they
-// wait until they are committed or leadership is lost. Otherwise, the projection could retry and write them twice.
+// canTimeOut reports whether a write may time out while it waits for a majority of nodes. A projection's writes never
+// do. A write that timed out can still be committed, so the projection's retry could store the same links twice.
 func (r *Request) canTimeOut() bool { return r.links == nil }
 
-// applyLog copies new entries of the replicated log into this node's store, and makes the committed entries readable. A
-// follower copies only committed entries, and the leader copies all of them.
+// applyLog brings this node's store up to date with the replicated log. A follower stores only the committed entries.
+// The leader also stores the uncommitted ones, but readers do not see those yet.
 func (w *writer) applyLog(s *quorum.Status) error {
 	r := w.replication
 	until := s.Committed
@@ -137,7 +137,7 @@ func (w *writer) applyLog(s *quorum.Status) error {
 		e := s.Log[r.staged]
 		w.streams = w.streams[:0]
 		w.end = e.End
-		w.skipIDs = true // like EventStoreDB, cache only the event IDs that this node wrote as leader
+		w.skipIDs = true // like EventStoreDB, don't add replicated events to the duplicate detection cache
 		err := w.put(e.Stored())
 		w.skipIDs = false
 		if err != nil {
@@ -171,9 +171,9 @@ func (w *writer) publish(entries int) {
 	r.member.published.Store(int64(r.published))
 }
 
-// lostLeadership steps this node down as leader and answers all requests that were waiting for a majority, normally
-// with a timeout. Their records stay staged: either the next leader commits them, or this node must restart without
-// them.
+// lostLeadership steps this node down as leader. Writes that were still waiting for a majority are answered now, most
+// of them with a timeout error. Their records stay in the store, because the next leader may yet commit them. If it
+// does not, this node must restart to discard them.
 func (w *writer) lostLeadership(s *quorum.Status) {
 	r := w.replication
 	r.leads = false
@@ -183,8 +183,8 @@ func (w *writer) lostLeadership(s *quorum.Status) {
 	w.node.events.LostLeadership()
 	w.publish(s.Committed)
 
-	// Before 20.6, a leader that steps down exposes uncommitted events to readers, although they may be lost. Some
-	// versions also acknowledge those writes, so their replies are left unchanged. See Rules.PublishesUncommitted.
+	// Fail the writes that have not reached a majority. The exception is when we emulate EventStoreDB 4.1 or 5.0, which
+	// report success for such writes although they may be lost. See Rules.PublishesUncommitted.
 	for _, p := range r.proposals {
 		for _, request := range p.requests {
 			switch {
@@ -217,7 +217,7 @@ func (w *writer) becameLeader(s *quorum.Status) {
 		w.node.Log.LogAttrs(context.Background(), slog.LevelError, "cannot load persistent subscriptions", slog.Any("err", err))
 	}
 
-	// In a new cluster, the log holds only epoch records, and the leader must write the initial events.
+	// Stop here unless the cluster is new and still needs its first events. A new log holds only epoch records.
 	if slices.ContainsFunc(s.Log, func(e *quorum.Entry) bool { return !e.StartsEpoch }) {
 		return
 	}
@@ -245,7 +245,7 @@ func (w *writer) propose(batch []*Request) {
 		return
 	}
 
-	// Reject scavenges, and links that a projection produced in a different leadership term.
+	// Reject scavenges, which a cluster does not support, and projection output left over from another leader term.
 	batch = slices.DeleteFunc(slices.Clone(batch), func(request *Request) bool {
 		switch {
 		case request.links != nil && request.links.Term != r.term:

@@ -54,7 +54,7 @@ func (w *writer) replyTo(o *Origin, c *Outcome) {
 	o.Requester.Reply(o, c)
 }
 
-// flush sends any buffered replies. Only the requester that received the latest reply can have any.
+// flush sends any buffered replies. Only the latest requester has any, because replyTo flushes before it switches.
 func (w *writer) flush() {
 	if w.lastRequester != nil {
 		w.lastRequester.Flush()

@@ -22,7 +22,7 @@ type Rules struct {
 	// These are the options of a real server, in bytes. With 0, only the default limits of each protocol apply.
 	MaxAppendSize, MaxAppendEventSize int
 
-	origin *Rules // the rules that these gRPC rules were derived from, or nil
+	origin *Rules // in a copy made by forGRPC, the original; otherwise nil
 }
 
 // forGRPC returns the rules for gRPC requests, which emulate at least version 23.10 even if the server's version is
@@ -103,8 +103,8 @@ func (d *Rules) ReadsAsLeader(s quorum.State) bool {
 	return s == quorum.Master || isEarly
 }
 
-// confirmsUncommitted reports whether a leader that steps down acknowledges writes that have not reached a majority.
-// Versions 4.1 and 5.0 do. Version 3.9 makes such writes readable too, but needs a majority to acknowledge them.
+// confirmsUncommitted reports whether a leader that steps down reports success for writes that have not reached a
+// majority. EventStoreDB 4.1 and 5.0 do. Version 3.9 lets clients read such writes, but does not report success.
 func (d *Rules) confirmsUncommitted() bool {
 	return d.PublishesUncommitted() && d.Generation >= Generation41
 }

@@ -38,7 +38,7 @@ type scavenge struct {
 	v         View // snapshot of the log, with the clock frozen at the start of the run
 	stop      <-chan struct{}
 
-	// The background goroutine sets these fields before it hands the run back to the writer.
+	// These are the scavenge's results. Its background goroutine sets them, and then the writer goroutine uses them.
 	found store.Scavenged
 	saved int64
 	err   error
@@ -52,8 +52,8 @@ func (n *Node) StartScavenge(by *access.User) {
 	n.submitLocal(r, func(*Outcome) {})
 }
 
-// startScavenge handles a scavenge request by registering a new run and staging its start event. From 5.0 on, or if
-// the request asks for it, the client gets its reply when the run starts. Otherwise, the reply comes when it finishes.
+// startScavenge registers a new scavenge and stages the event that records its start. The client normally gets its
+// reply as soon as the scavenge starts. Before EventStoreDB 5.0, the reply comes at the end by default.
 func (w *writer) startScavenge(r *Request) error {
 	replyAtStart := r.replyAtStart || w.node.Dialect.Generation >= Generation50
 
@@ -155,7 +155,7 @@ func (s *scavenge) isObsolete(r *store.Record) (bool, error) {
 	case r.Kind == store.EmptyCommit || r.Kind == store.EmptyWrite:
 		return true, nil
 	case r.Kind == store.Pending || r.Number == store.DeletedNumber:
-		// A transaction's Pending records must stay, because positions inside its commit refer to them.
+		// Keep the records that a transaction wrote before its commit. Its events' log positions still point to them.
 		return false, nil
 	}
 
@@ -207,7 +207,7 @@ func (w *writer) stepScavenge() {
 	if err == nil {
 		err = w.store.Commit()
 	}
-	if err != nil { // the removal stands even if its completion event cannot be stored
+	if err != nil { // only the completion event is rolled back; the scavenged records stay removed
 		w.rollback(err)
 	} else {
 		w.notifyCommit()
@@ -224,8 +224,8 @@ func (w *writer) stepScavenge() {
 	w.flush()
 }
 
-// writeCompleted stages a scavenge's completion event, and then links all of the run's events into $scavenges.
-// EventStoreDB writes the first link once the start event is committed, which for a short run gives the same order.
+// writeCompleted stages the event that records the end of a scavenge. It then links all of that scavenge's events into
+// the $scavenges stream. EventStoreDB starts linking earlier, but after a short scavenge its log has this order too.
 func (w *writer) writeCompleted(s *scavenge, result string, text *string) error {
 	var chunk *int // the last scavenged chunk, reported from 21.10 on
 	if w.node.Dialect.Generation >= Generation2110 {

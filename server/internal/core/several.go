@@ -111,7 +111,8 @@ func (w *writer) decidePart(p *Part) (decision, error) {
 	}
 	d, err := w.decide(w.node.GRPCRules, p.Stream, expected, p.Events)
 
-	// A part may require that its stream is deleted. If the part has no events, a deleted stream also passes as absent.
+	// Handle the expectations about deleted streams. A client may expect a stream to be soft-deleted or hard-deleted. A
+	// client that only checks a stream, without writing to it, may also expect "no stream" for a deleted one.
 	onlyCheck, deleted := len(p.Events) == 0, d.result == streamDeleted
 	switch {
 	case onlyCheck && p.Expected == ExpectHardDeleted && deleted,
@@ -124,8 +125,8 @@ func (w *writer) decidePart(p *Part) (decision, error) {
 	return d, err
 }
 
-// state returns the stream version to report when a part of a multi-stream append fails. This is the last event number,
-// or a special value if the part failed because the stream is deleted.
+// state returns what to tell the client about a stream that made a multi-stream append fail. If the cause is that the
+// stream is deleted, the result says which kind of delete it was. Otherwise, it is the stream's last event number.
 func (d *decision) state() int64 {
 	switch {
 	case d.result != streamDeleted:
@@ -174,7 +175,8 @@ func (w *writer) stageSeveral(r *Request, decisions []decision) (err error) {
 		if err != nil {
 			return err
 		}
-		if u.stream != "" && !slices.Contains(undeletions, u) { // a stream and its metastream may both be written
+		// Undelete each stream only once. A write to the stream and a write to its metadata would both ask for it.
+		if u.stream != "" && !slices.Contains(undeletions, u) {
 			undeletions = append(undeletions, u)
 		}
 	}

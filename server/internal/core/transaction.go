@@ -19,8 +19,8 @@ func (w *writer) startTransaction(r *Request) error {
 	return err
 }
 
-// writeTransaction adds events to a transaction, which buffers them until the commit. As in EventStoreDB, a write that
-// arrives after the commit succeeds, but its events are discarded.
+// writeTransaction adds events to a transaction, which buffers them until the commit. If the client has already sent
+// the commit, the events are discarded. The write still reports success, as in EventStoreDB.
 func (w *writer) writeTransaction(r *Request) error {
 	t := w.transactions.find(r.Transaction)
 	switch {
@@ -78,8 +78,8 @@ func (w *writer) commitTransaction(r *Request) error {
 	case wrongVersion:
 		r.Answer = RejectedWrite(messages.WrongExpectedVersion, d.info.Last)
 	case idempotent, uncommittedRetry:
-		// A repeated commit succeeds even if the first is still only staged. EventStoreDB commits in two steps, and has
-		// finished the first commit by the time it checks the second.
+		// The client has sent the same commit twice. Report success, even if the original is not stored yet.
+		// EventStoreDB would have finished the original by now, so it reports success too.
 		r.Answer, err = w.repeatedWrite(w.rules(r), t.stream, &d)
 		return err
 	default:
@@ -121,7 +121,7 @@ func (w *writer) appendTransaction(r *Request, t *transaction, d *decision, reco
 	return nil
 }
 
-// transactionRecords returns a transaction's events, which are read from the log once it has been committed.
+// transactionRecords returns a transaction's events: from memory before its commit, and from the log afterward.
 func (w *writer) transactionRecords(t *transaction) ([]store.Record, error) {
 	if !t.done {
 		return append([]store.Record(nil), t.events...), nil

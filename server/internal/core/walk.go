@@ -6,8 +6,6 @@ import (
 	"github.com/goeventstore/eventstore/server/internal/store"
 )
 
-// The gRPC API streams events one at a time instead of in pages. This file has the building blocks for those reads.
-
 // GRPCReader returns a reader of the committed log that follows the version rules for gRPC requests.
 func (n *Node) GRPCReader(u *access.User) Reader {
 	r := n.Reader(u)

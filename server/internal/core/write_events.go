@@ -59,8 +59,8 @@ func (d *Rules) ValidEvents(events []messages.NewEvent) bool {
 func (d *Rules) fits(e *messages.NewEvent) bool {
 	size := EventSize(e)
 	if d.Generation >= Generation20 && d.Generation <= Generation2310 {
-		// From 20.6 to 23.10, EventStoreDB validates only the size of the data. An oversized record then fails in its
-		// writer, so we reject that case here.
+		// EventStoreDB 20.6 to 23.10 validates only the size of the event's data. Check the total size as well, because
+		// those versions fail later, when they try to store an event that does not fit in a log record.
 		return len(e.Data) <= maxEventSize && size <= maxRecordSize
 	}
 	return size <= maxEventSize
@@ -82,7 +82,7 @@ type decision struct {
 	result      checkResult
 	info        StreamInfo
 	first, last int64 // for a retry, the numbers that its first and last events already have
-	newest      int64 // for a retry, the highest number found for its cached event IDs
+	newest      int64 // for a retry, the highest number among its events; they may be out of order
 }
 
 // decide checks a write against the current state of its stream, without staging anything. The write is accepted,
@@ -95,7 +95,7 @@ func (w *writer) decide(rules *Rules, stream string, expected int64, events []me
 	}
 
 	d := decision{info: info}
-	// A hard-deleted stream rejects all writes. Its metastream stays writable only if it already has events.
+	// Reject writes to a hard-deleted stream. Reject writes to its metadata too, unless it already has some metadata.
 	if info.head.Tombstoned || (info.Deleted && info.Last < 0) {
 		d.result = streamDeleted
 		return d, nil
@@ -114,14 +114,14 @@ func (w *writer) decide(rules *Rules, stream string, expected int64, events []me
 	switch {
 	case expected == ExpectAny || expected == ExpectStreamExists:
 		err = w.decideAny(&d, stream, events)
-		// A retry may list its events in a different order, so that the last precedes the first. EventStoreDB never
-		// answers such a write over TCP. We reject it, so that the client does not hang.
+		// Reject a retry that has reordered its events: say A, B were stored, and the client now sends B, A. Over TCP,
+		// EventStoreDB never answers such a write, but we don't want the client to hang.
 		if d.result == idempotent && d.last < d.first && rules != w.node.GRPCRules {
 			d.result = wrongVersion
 		}
 	case expected < info.Last:
 		err = w.decideStale(&d, stream, expected, events)
-	case expected > info.Last: // a conflict, even if the event IDs are already known
+	case expected > info.Last: // the stream has not reached that version, so this cannot be a retry
 		d.result = wrongVersion
 	}
 
@@ -133,16 +133,16 @@ func (w *writer) decide(rules *Rules, stream string, expected int64, events []me
 			d.result = uncommittedRetry
 		}
 	}
-	return d, err // by default the write is accepted, even if it reuses event IDs
+	return d, err // if no check above set a result, the write is accepted, even with reused event IDs
 }
 
 // maxCachedIDs is how many event IDs of a single write are cached for duplicate detection. Without this limit, one huge
 // write could evict the IDs of all other recent writes. The remaining IDs are looked up in the log.
 const maxCachedIDs = 1000
 
-// decideAny checks for duplicates in a write that has no exact expected version. The write counts as new unless the
-// cache of recent event IDs has its first event in this stream. If the cache does, the write is a retry if all of its
-// events are in the stream, and a conflict otherwise.
+// decideAny detects whether a write without an exact expected version is a retry. The write is new unless its first
+// event ID is in the cache of recent writes to this stream. A retry must repeat only events that are already stored. If
+// just some of them are, the write is a conflict.
 func (w *writer) decideAny(d *decision, stream string, events []messages.NewEvent) error {
 	for i := range events[:min(len(events), maxCachedIDs)] {
 		location, known := w.ids.Find(events[i].ID)
@@ -172,9 +172,9 @@ func (w *writer) decideAny(d *decision, stream string, events []messages.NewEven
 	return err
 }
 
-// hasUncachedEvents finishes the duplicate check for a long write, whose later event IDs are not cached. It reports
-// whether those events appear in the stream starting at number first. last is the stream's last event number. Events
-// that a scavenge has removed are not compared.
+// hasUncachedEvents reports whether the stream already contains the tail of a long write, whose event IDs did not fit
+// in the cache. The tail must lie between the event numbers first and last, and begin exactly at first. Events that a
+// scavenge has removed count as matching.
 func (w *writer) hasUncachedEvents(stream string, first, last int64, events []messages.NewEvent) (same bool, err error) {
 	if len(events) <= maxCachedIDs {
 		return true, nil
@@ -246,16 +246,16 @@ func (w *writer) append(r *Request) error {
 		return err
 	}
 
-	// 26.0.3 changed how empty appends are checked. We recognize that version by the AppendRecords call, which it
-	// also added.
+	// From KurrentDB 26.0.3 on, an append without events can succeed on a deleted stream. That version also added the
+	// AppendRecords call, so we use support for that call to recognize it.
 	if rules := w.node.Dialect; len(r.Write.Events) == 0 && rules.Kurrent && !rules.NoAppendRecords {
 		d.acceptDeleted(r.Write.Expected)
 	}
 	return w.applyDecision(r, &d)
 }
 
-// acceptDeleted lets an append without events succeed on a deleted stream, as it does from 26.0.3 on. Those versions
-// treat such an append as a version check, in which a deleted stream counts as nonexistent.
+// acceptDeleted lets an append without events succeed on a deleted stream, as in KurrentDB 26.0.3 and later. Such an
+// append only checks the client's expectation, and a deleted stream satisfies "any" and "no stream".
 func (d *decision) acceptDeleted(expected int64) {
 	switch {
 	case d.result == streamDeleted && d.info.Deleted:
@@ -265,7 +265,7 @@ func (d *decision) acceptDeleted(expected int64) {
 			d.info.softDeleted = false
 		}
 	case d.info.softDeleted && expected == ExpectNoStream:
-		d.result = accepted // the empty append still reopens the stream
+		d.result = accepted // this undoes the soft delete, even though no events are written
 	}
 }
 
@@ -300,7 +300,7 @@ func (w *writer) appendEvents(r *Request, d *decision) error {
 	first, last := d.info.Last+1, d.info.Last+int64(len(m.Events))
 	var position int64
 	if len(m.Events) == 0 {
-		// Even an empty write occupies a position in the log.
+		// A write without events still reports a log position to the client, so add a placeholder record for it.
 		position, err = w.stagePlaceholder(store.EmptyWrite, recordSize(m.Stream, &messages.NewEvent{}))
 	}
 	for i := range m.Events {
@@ -327,7 +327,7 @@ func (w *writer) repeatedWrite(rules *Rules, stream string, d *decision) (messag
 	}
 
 	oldest, err := w.staged().oldestReadable(&d.info)
-	if err != nil { // $maxAge is out of range, which makes every event unreadable
+	if err != nil { // this fails only if $maxAge reaches back before the year 1; no event is readable then
 		oldest = math.MaxInt64
 	}
 	err = w.store.Events(stream, d.last, d.last, store.Staged, func(r *store.Record) bool {

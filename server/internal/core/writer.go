@@ -75,7 +75,7 @@ type Request struct {
 	local bool            // a follower must reject the request instead of forwarding it
 
 	several      *Several // set instead of Write for a multi-stream append
-	replyAtStart bool     // reply when the scavenge starts, whichever version is emulated
+	replyAtStart bool     // reply when the scavenge starts; old versions otherwise reply when it ends
 	Outcome
 }
 
@@ -220,7 +220,7 @@ func (w *writer) commit(batch []*Request) {
 	w.replyAll(batch)
 }
 
-// replyAll replies to the requests of a committed batch. If the batch requested a scavenge, it also launches the run.
+// replyAll replies to the requests of a committed batch. If one of them asked for a scavenge, it starts that scavenge.
 func (w *writer) replyAll(batch []*Request) {
 	for _, r := range batch {
 		switch {
@@ -228,7 +228,7 @@ func (w *writer) replyAll(batch []*Request) {
 			w.replyAtTimeout(r)
 		case w.scavenge != nil && w.scavenge.request == r:
 			w.runScavenge()
-			if r.Scavenged != nil { // this client is answered when the scavenge starts, not when it finishes
+			if r.Scavenged != nil { // a reply is already prepared, so send it without waiting for the scavenge
 				w.scavenge.request = nil
 				w.reply(r)
 			}
@@ -277,7 +277,7 @@ func (w *writer) beginBatch() {
 	w.idsMark = w.ids.Savepoint()
 }
 
-// notifyCommit finishes a stored batch and tells the Node.OnCommit callbacks which streams have new events.
+// notifyCommit tells the Node.OnCommit callbacks which streams have new events. Call it after each batch is stored.
 func (w *writer) notifyCommit() {
 	w.transactions.endBatch(true)
 	for _, f := range w.commitCallbacks {
@@ -345,8 +345,8 @@ func (w *writer) stageRecords(size int64, records []store.Record) error {
 	return w.put(records)
 }
 
-// put hands records to the store for the next commit, and records their event IDs and streams. The caller must already
-// have advanced w.end past them.
+// put stages records for the next commit. It also remembers their event IDs, to detect retries, and their streams, to
+// notify subscribers. Before the call, set w.end to the log position at which these records end.
 func (w *writer) put(records []store.Record) error {
 	if err := w.store.Stage(w.end, records...); err != nil {
 		return err
@@ -417,7 +417,7 @@ func recordSize(stream string, e *messages.NewEvent) int64 {
 // commitSize is the size of the record that commits a transaction.
 const commitSize = 66
 
-// prepareEnd returns the log position just past an event's own record. In a transaction, that is before the commit.
+// prepareEnd returns the log position at which an event's record ends, not counting any separate commit record.
 func prepareEnd(r *store.Record) (int64, error) {
 	var e messages.EventRecord
 	err := e.Decode(r.Encoded, nil)

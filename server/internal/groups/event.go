@@ -78,7 +78,7 @@ type table struct {
 	// byID finds the message for an ack. Event IDs can repeat, so each entry is the head of a list in delivery order.
 	byID map[uuid.UUID]*Message
 	size int // how many messages are outstanding
-	// lowest is a min-heap of the unfinished messages by event number. The checkpoint must stay below its root.
+	// lowest is a min-heap of unfinished messages by event number. The checkpoint must stop short of lowest[0].
 	lowest   []*Message
 	expiring linked.List[Message] // the outstanding messages that have a timeout, in delivery order
 }
@@ -108,8 +108,8 @@ func (t *table) add(m *Message, timeout time.Duration, now time.Time) {
 	}
 }
 
-// find returns the message that a consumer's ack or nack refers to, or nil. If several messages share the event ID, it
-// prefers a message in one of that consumer's slots, and otherwise returns the oldest outstanding message.
+// find returns the message that a consumer's ack or nack refers to, or nil. Several messages can share an event ID. It
+// prefers one that this consumer is working on, and otherwise picks the oldest one that awaits an ack.
 func (t *table) find(id uuid.UUID, consumerID ID) *Message {
 	var found *Message
 	for m := t.byID[id]; m != nil; m = m.sameID {

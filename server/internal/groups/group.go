@@ -87,7 +87,7 @@ type Rules struct {
 	ReplaysLast bool
 }
 
-// newestRules enables every rule, which matches the EventStoreDB versions that support groups on $all.
+// newestRules is the behavior of recent EventStoreDB versions. Groups on $all always use it, as old versions lack them.
 var newestRules = Rules{FreeSlots: true, ZeroTimeout: true, KeepCounts: true, ReplaysLast: true}
 
 // rulesFor returns the version-dependent rules that apply to messages delivered to c. c may be nil.
@@ -106,15 +106,15 @@ type Group struct {
 	out      Outputs
 	now      func() time.Time
 	strategy strategy
-	log      *logState // nil unless the group is on $all
+	log      *logState // positions in $all; nil for a group on an ordinary stream
 	closed   bool
 
 	consumers []*Consumer // in the order in which they connected
 	free      int         // the total number of free slots across all consumers
 
 	live       bool
-	reading    bool  // the group is waiting for its owner to read a page
-	next       int64 // the event number at which the next page starts; on $all, the next number to assign
+	reading    bool  // the group has asked for a page of stored events, and is waiting for it
+	next       int64 // the next event number to read; on $all, the number that the group gives its next event
 	retrying   queue
 	buffer     queue
 	liveBuffer eventRing // the newest live events, used to switch from history to live without a gap
@@ -194,9 +194,10 @@ func (g *Group) Page(events []Event, next int64, end bool) {
 	}
 
 	switch {
-	case next == g.next: // a page that makes no progress counts as the last page
+	case next == g.next: // the read did not advance, so treat this as the end of the stream
 		end = true
-	case next > g.next, !end: // next wraps around after the largest event number, so a last page must not lower g.next
+	// Don't move backward at the end of the stream, where next may have overflowed past the largest event number.
+	case next > g.next, !end:
 		g.next = next
 	}
 	if end && !g.live {
@@ -400,8 +401,8 @@ func (g *Group) finish(m *Message, consumerID ID) {
 	g.table.forget(m)
 }
 
-// releaseTo frees the slot that m occupies, in response to an ack or nack. Before EventStoreDB 5.0, only the consumer
-// that received the message can free its slot, so we check the sender when emulating those versions.
+// releaseTo handles an ack or nack from consumerID: m stops counting toward its consumer's limit of unacked messages.
+// When we emulate EventStoreDB before 5.0, this works only if consumerID is the consumer that received m.
 func (g *Group) releaseTo(m *Message, consumerID ID) {
 	if m.consumer != nil && (m.consumer.ID == consumerID || g.rulesFor(m.consumer).FreeSlots) {
 		g.release(m)
@@ -486,8 +487,8 @@ func (g *Group) Tick() {
 	g.push()
 	g.checkpointIfDue(true)
 
-	// Acks normally trigger the next read, but an idle group gets no acks. EventStoreDB stalls forever in this case. We
-	// request the page here instead.
+	// Read more events if the group has nothing left to deliver. Normally an ack triggers the next read, but with no
+	// messages in flight, no ack will come. EventStoreDB stalls forever when that happens.
 	if g.table.size == 0 && g.retrying.len() == 0 && g.buffer.len() == 0 {
 		g.requestPage()
 	}
@@ -523,7 +524,7 @@ func (g *Group) send(it *item) outcome {
 	return sent
 }
 
-// start turns a queued event into a message that awaits an ack from c. c is nil if the message is fetched over HTTP.
+// start records that a queued event is being delivered and awaits an ack. Pass nil as c for an HTTP client.
 func (g *Group) start(it *item, c *Consumer) *Message {
 	m := it.message
 	if m == nil {

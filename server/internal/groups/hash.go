@@ -8,7 +8,7 @@ import (
 
 // These constants come from EventStoreDB's variant of the xxHash algorithm.
 const (
-	initialState uint32 = 0x63c6942c // the seed 0xc58f1a7b plus the first prime
+	initialState uint32 = 0x63c6942c // EventStoreDB's hash seed, 0xc58f1a7b, plus prime1
 	prime1       uint32 = 2654435761
 	prime2       uint32 = 2246822519
 	prime3       uint32 = 3266489917

@@ -6,12 +6,12 @@ import (
 	"github.com/goeventstore/eventstore/server/internal/store"
 )
 
-// Events in $all have positions but no numbers, so a group on $all numbers each event when it first offers it to a
-// consumer. The numbering restarts with each new Group, which is why checkpoints are stored as positions.
+// A group tracks its progress by event number, but events in $all have only log positions. So a group on $all numbers
+// the events itself as it delivers them. These numbers do not survive a restart, so its checkpoint stores a position.
 //
-// A filtered group deliberately loses events in the same two cases as EventStoreDB, so that users' tests reveal them:
-//   - An event that is filtered out is numbered at once, so the checkpoint can pass matches that are still buffered.
-//   - A reloaded group discards the first match of its first page, assuming that it is the checkpoint's own event.
+// A group with a filter copies two EventStoreDB bugs that lose events, so that users' tests reveal them:
+//   - The checkpoint can move past a matching event that is still waiting to be delivered. A restart then skips it.
+//   - On resuming from a checkpoint, the group drops its first page's first match, assuming it was already delivered.
 
 // LogSettings holds the settings that apply only to a group on $all.
 type LogSettings struct {
@@ -48,11 +48,13 @@ type Offset struct {
 	Previous store.Position // the log position of the last of those earlier events
 }
 
-// logState holds the log positions that a group on $all tracks in addition to event numbers.
+// logState tracks the progress of a group on $all, in log positions.
 type logState struct {
-	next                                store.Position // where the next page starts
-	lastNumbered, checkpoint, lastKnown store.Position // lastNumbered is the last event that was offered or filtered out
-	dropFirst                           bool           // discard the first matching event of the next page
+	next store.Position // where the next page starts
+	// lastNumbered is the last event that the group tried to deliver or filtered out.
+	lastNumbered, checkpoint, lastKnown store.Position
+	// dropFirst discards the next page's first matching event, which is assumed to be the checkpoint's own event.
+	dropFirst bool
 }
 
 // NewOnLog returns a group on $all that resumes after checkpoint. Pass NoPosition if there is no checkpoint.
@@ -86,8 +88,8 @@ func (g *Group) LiveInLog(e Event, matches bool) {
 		return
 	}
 
-	// Clients read the live buffer's size from the statistics to interpret the last known position. Only the size
-	// matters, so we add an empty placeholder.
+	// Add a placeholder, so that the statistics count a live event. That count tells clients that lastKnown is now the
+	// newest event that has arrived, rather than how far the group has read.
 	g.log.lastKnown = at
 	g.liveBuffer.add(Event{})
 
@@ -132,7 +134,7 @@ func (g *Group) PageOfLog(p *LogPage) {
 	for i, e := range p.Matched {
 		if i > 0 || !g.log.dropFirst {
 			g.buffer.add(item{Event: e})
-			if g.liveBuffer.n == 0 { // if live events have arrived, lastKnown already points to the newest event
+			if g.liveBuffer.n == 0 { // don't overwrite the newer position of an event that arrived live
 				g.log.lastKnown = e.Record.Position()
 			}
 		}
@@ -150,10 +152,10 @@ func (g *Group) PageOfLog(p *LogPage) {
 	g.push()
 }
 
-// skipFiltered counts events that did not match the filter as finished, so that the checkpoint can move past them.
+// skipFiltered lets the checkpoint move past events that the group's filter has rejected.
 func (g *Group) skipFiltered(at store.Position, count int64) {
-	// Moving the checkpoint past events that are still buffered would lose them after a restart. Only a group that
-	// emulates this EventStoreDB bug does so.
+	// Advance only if no events are waiting for delivery. Otherwise, the checkpoint would pass them, and a restart
+	// would lose them. EventStoreDB has exactly that bug, and the Lossy setting imitates it.
 	if g.buffer.len() == 0 || g.settings.Log.Lossy {
 		g.next += count
 		g.log.lastNumbered = at
@@ -171,15 +173,15 @@ func (g *Group) assignOffset(e *Event) {
 	}
 }
 
-// finishedInLog returns how far the checkpoint of a group on $all may advance: the number and the log position up to
-// which all messages are finished.
+// finishedInLog returns how far a group on $all may move its checkpoint without passing a message that still needs
+// handling. It returns that point both in the group's own numbering of events and as a log position.
 func (g *Group) finishedInLog() (int64, store.Position) {
 	first := Offset{Number: g.next, Previous: g.log.lastNumbered}
 	if len(g.table.lowest) > 0 {
 		first = *g.table.lowest[0].Offset
 	}
 
-	// A buffered event already has a number if its assigned consumer was busy. The checkpoint must not move past it.
+	// Also stop before the first buffered event, if the group has tried to deliver it but found its consumer busy.
 	if g.buffer.len() > 0 {
 		if p := g.buffer.at(0).Offset; p != nil && p.Number < first.Number {
 			first = *p

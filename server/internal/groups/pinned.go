@@ -111,8 +111,8 @@ func sourceStream(e *Event) string {
 	return string(data)
 }
 
-// correlation returns the $correlationId from an event's metadata. If there is none, it falls back to the name of the
-// stream that the event originally came from.
+// correlation returns the key that decides which consumer gets an event: the $correlationId in its metadata. An event
+// without one is keyed by its stream name. For a link, that is the stream that the link points to.
 func correlation(e *Event) string {
 	var metadata struct {
 		ID *string `json:"$correlationId"`

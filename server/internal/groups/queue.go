@@ -39,8 +39,8 @@ func (q *queue) insert(it item) {
 	q.insertAt(it, sort.Search(q.len(), func(i int) bool { return q.at(i).Subject().Number > number }))
 }
 
-// insertBehind adds an item in the order that EventStoreDB uses since 21.10. A message replayed from the parked stream
-// goes to the end of the queue. A retry goes in front of the first retry with a higher event number, if there is one.
+// insertBehind adds a message to the retry queue, in the order that EventStoreDB uses since 21.10. Ordinary retries are
+// kept sorted by event number. A parked message that is being replayed simply goes to the end.
 func (q *queue) insertBehind(it item) {
 	i := 0
 	for i < q.len() && (it.Replayed || q.at(i).Replayed || q.at(i).Number() <= it.Number()) {
@@ -79,7 +79,7 @@ type outcome uint8
 
 const (
 	sent       outcome = iota
-	skipped            // the item's consumer is busy, but later items may be deliverable
+	skipped            // this item must wait for a busy consumer, but the next item may be deliverable
 	noCapacity         // no more items can be delivered for now
 )
 

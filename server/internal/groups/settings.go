@@ -82,16 +82,18 @@ const (
 // buffer returns how many events the group may queue for delivery: the configured size, capped to bound memory.
 func (s *Settings) buffer() int { return min(int(s.Buffer), maxBuffer) }
 
-// batch returns the threshold for reading history: a page is read only when the buffer has more free space than this.
+// batch returns the group's read batch size. The group reads more stored events only when its delivery buffer has space
+// for more than this many.
 func (s *Settings) batch() int {
-	// The buffer size is capped, so cap the threshold too. Otherwise, a group with valid settings would never read.
+	// Keep the batch size below maxBuffer, the cap on the buffer's real size. Otherwise, the group would wait forever
+	// for enough free space to read a batch.
 	if s.ReadBatch < s.Buffer && s.ReadBatch >= maxBuffer {
 		return maxBuffer - 1
 	}
 	return int(s.ReadBatch)
 }
 
-// pageSize returns how many events to read per page of history. If the result is not positive, nothing is read.
+// pageSize returns how many stored events to read at a time. If ReadBatch is negative, so is this, and nothing is read.
 func (s *Settings) pageSize() int { return min(max(int(s.ReadBatch), minPageSize), s.parkedPageSize()) }
 
 // parkedPageSize returns how many events to read per page when replaying parked messages.

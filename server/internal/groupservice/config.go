@@ -14,8 +14,8 @@ import (
 	"github.com/goeventstore/eventstore/server/internal/store"
 )
 
-// These constants describe how group settings are stored. Groups on $all have a separate stream to make downgrades
-// safe. Otherwise, an earlier release would mistake them for stream groups, or drop them when it saves its own groups.
+// These constants describe how group settings are stored. The settings of groups on $all are kept in their own stream,
+// where older releases do not look. Otherwise, a downgraded server would misread those settings or overwrite them.
 const (
 	groupsStream    = "$persistentSubscriptionConfig"
 	logGroupsStream = "$persistentSubscriptionConfigOfAll"
@@ -33,8 +33,8 @@ type storedConfig struct {
 	Entries   []groups.Settings `json:"entries"`
 }
 
-// storeConfig saves the current group settings to the log, and calls done with the result. It saves the groups on $all
-// if onLog is true, and the groups on ordinary streams otherwise.
+// storeConfig saves the current group settings to the log, and calls done with the result. Each call saves one kind of
+// group: those that subscribe to $all if onLog is true, and all the others if it is false.
 func (s *Service) storeConfig(u *access.User, onLog bool, done Done) {
 	stream := groupsStream
 	if onLog {

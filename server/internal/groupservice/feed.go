@@ -31,7 +31,7 @@ type inbox struct {
 
 func (s *Service) watchStream(t *topic) {
 	s.topics[t.stream] = t
-	s.count.Add(1) // commit notifications are ignored while the count is 0
+	s.count.Add(1) // count the new group early, because the service ignores commits while it has no groups
 	s.inbox.mu.Lock()
 	s.inbox.watched[t.stream] = t
 	s.inbox.mu.Unlock()
@@ -144,7 +144,7 @@ func (s *Service) processInbox() {
 	}
 }
 
-// readLater schedules a group's remaining page reads, if it has any, to run on the Run goroutine.
+// readLater queues a group that needs more events, so that the service's background goroutine reads them for it.
 func (s *Service) readLater(g *group) {
 	if _, wants := g.Wants(); wants && !g.queued {
 		g.queued = true
@@ -211,7 +211,7 @@ func (s *Service) readForGroup(g *group) {
 		}
 
 		v := s.node.View()
-		// Deliver the live events before reading the page, so that the group can recognize duplicates in the page.
+		// Pass on new events first. The page may contain them too, and the group can then skip those duplicates.
 		s.deliverNewEvents(g.topic, v)
 
 		if g.Settings().Log != nil && !r.Parked {

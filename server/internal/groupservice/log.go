@@ -29,8 +29,8 @@ func CompileFilter(f *groups.Filter) (*core.Filter, error) {
 	return core.CompileFilter(f)
 }
 
-// logGroupRules decides which streams are hidden from groups on $all. It follows EventStoreDB 21.10, whichever version
-// the server emulates, because older versions have no such groups.
+// logGroupRules decides which internal streams a persistent subscription to $all never sees. It always uses the rules
+// of EventStoreDB 21.10, because the older versions that we emulate have no such subscriptions.
 var logGroupRules = core.Rules{Generation: core.Generation2110}
 
 // isForLogGroups reports whether a record is visible to groups on $all. Their own checkpoints and parked messages are
@@ -65,7 +65,8 @@ func (g *group) deliverNew(v core.View, r *store.Record) {
 		g.FallBehind(r.Position())
 		g.service.readLater(g)
 	default:
-		// EventStoreDB filters a live link by its resolved target, but a link in history by the link itself. So do we.
+		// If a new event is a resolved link, apply the filter to the event that it points to. This copies EventStoreDB,
+		// although a group that is catching up applies the filter to the link itself.
 		e := eventOf(v, r, g.Settings().ResolveLinks)
 		if matched := g.matches(e.Subject()); g.filterErr == nil {
 			g.LiveInLog(e, matched)

@@ -74,8 +74,8 @@ func (s *Service) deny(done Done, text string) {
 	done(AccessDenied, text)
 }
 
-// checkStream returns an error message for the client if the stream cannot have groups, and "" otherwise.
-// onLog is true for a gRPC request about a group on $all, which is the only way to manage such a group.
+// checkStream returns an error message for the client if the stream cannot have groups, and "" otherwise. Groups on
+// $all can be managed only over gRPC, and onLog is true for those requests.
 func (s *Service) checkStream(stream string, onLog bool) string {
 	switch {
 	case onLog:
@@ -101,7 +101,7 @@ func (s *Service) checkSettings(settings *groups.Settings) string {
 	case g >= core.Generation2110 && settings.StartFrom < -1:
 		return textBadStart
 	case g >= core.Generation20 && settings.ReadBatch >= settings.Buffer:
-		// EventStoreDB 20.10 never replies to such a request. We reject it instead.
+		// Reject a read batch that is not smaller than the buffer. EventStoreDB 20.10 would never reply at all.
 		return textBadBatch
 	case settings.Log != nil:
 		return cmp.Or(s.checkLogSettings(settings), settings.Check())
@@ -124,7 +124,7 @@ func (s *Service) Create(u *access.User, settings *groups.Settings, done Done) {
 	switch badSettings := s.checkSettings(settings); {
 	case badStream != "":
 		done(Failed, badStream)
-	case !s.Running(): // saving the configuration now would overwrite the stored groups that are not loaded yet
+	case !s.Running(): // the existing groups are not loaded yet, so saving the list of groups would erase them
 		done(Failed, textNotRunning)
 	case s.byKey[Key(settings.Stream, settings.Group)] != nil:
 		done(AlreadyExists, "Group '"+settings.Group+"' already exists.")
@@ -191,7 +191,7 @@ func (s *Service) replace(u *access.User, old *group, settings *groups.Settings,
 		s.remove(old)
 	}
 
-	// Save the configuration first. Reading may write a checkpoint, which must not be stored without its group.
+	// Save the group before it reads any events. Otherwise, it could store a checkpoint for a group that is not saved.
 	s.storeConfig(u, settings.Log != nil, done)
 	s.readForGroup(g)
 }

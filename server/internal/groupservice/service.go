@@ -141,8 +141,8 @@ func (s *Service) add(settings *groups.Settings) (*group, error) {
 			t.next = head.Last + 1
 		}
 	} else {
-		// Bring the stream's existing groups up to date before the new group joins. The new group must not receive
-		// these events live, because it reads them as history.
+		// Hand any undelivered events to the stream's existing groups before the new group joins. The new group will
+		// read those events from the store, so it must not also get them as new events.
 		s.deliverNewEvents(t, s.node.View())
 	}
 	g.topic = t

@@ -62,8 +62,8 @@ func (c *call) deleteStream(hard bool) error {
 	return c.queue(&rpcpb.DeletionReply{Position: &rpcpb.Position{Commit: uint64(a.Commit), Prepare: uint64(a.Prepare)}})
 }
 
-// singleWrite is an append or a delete that has a gRPC call to itself. It implements core.Requester to receive its
-// result.
+// singleWrite is an append or a delete that is the only write in its gRPC call. It implements core.Requester to receive
+// its result.
 type singleWrite struct {
 	draft
 	done chan struct{} // closed when the result has arrived

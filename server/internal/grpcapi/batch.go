@@ -21,7 +21,7 @@ const (
 	// When any of these three limits is reached, the call stops reading requests until it has sent some replies.
 	maxBatchAppends = 1024       // number of unanswered appends
 	maxBatchBytes   = 4 << 20    // total size of unanswered appends; the last append may exceed it
-	maxBatchReplies = held.Block // total length of the stream names in replies that are waiting to be sent
+	maxBatchReplies = held.Block // size of unsent replies, estimated by the stream names that they hold
 
 	maxBatchUnfinished = 64              // how many appends may be waiting for their final part
 	batchPartTimeout   = 2 * time.Second // how long an unfinished append may wait for its next part
@@ -42,7 +42,7 @@ type batch struct {
 
 	mu         sync.Mutex
 	done       []*batchWrite // the appends whose replies are ready to be sent
-	doneBytes  int           // the total length of the stream names in the ready replies
+	doneBytes  int           // the size of those unsent replies, estimated by their stream names
 	appends    int           // the number of submitted or rejected appends that are still unanswered
 	bytes      int           // the total size of the unanswered appends
 	unfinished map[uuid.UUID]*batchWrite
@@ -276,8 +276,8 @@ func (b *batch) receivePart(m *rpc.BatchRequest) error {
 	return nil
 }
 
-// dispatch moves an append on after one of its parts has been read. It rejects the append if rejection is set, submits
-// it if the part was the final one, and otherwise keeps it until the next part arrives.
+// dispatch decides what happens to an append after each request message, since one append may span several. It rejects
+// the append if rejection is set. Otherwise, it submits the append if m is its last message, or waits for more.
 func (b *batch) dispatch(w *batchWrite, m *rpc.BatchRequest, rejection *rpc.Status) {
 	b.mu.Lock()
 	switch {
@@ -299,8 +299,8 @@ func (b *batch) dispatch(w *batchWrite, m *rpc.BatchRequest, rejection *rpc.Stat
 	}
 }
 
-// beginWrite creates an append from its first part. If the options are invalid, it also returns the status to reply
-// with.
+// beginWrite starts a new append, given the first of the request messages that carry it. If the message's options are
+// invalid, it also returns the error status to reply with.
 func (b *batch) beginWrite(m *rpc.BatchRequest) (*batchWrite, *rpc.Status) {
 	w := &batchWrite{batch: b, timeout: partTimeout(&m.Options)}
 	if len(m.EncodedID) <= maxBatchID {

@@ -43,7 +43,7 @@ type call struct {
 	out         []byte         // encoded replies that are waiting to be sent
 	outTransfer *held.Transfer // the memory reservation for a large reply, or nil
 	reserved    int            // the number of bytes reserved for a large reply
-	blockedSize int            // the size of a reply that did not fit; the next flush makes space for it
+	blockedSize int            // the size of a reply that did not fit in out; flush makes space for it
 	replied     bool           // the response headers have been sent
 }
 
@@ -84,10 +84,10 @@ func (c *call) nextRequest() ([]byte, error) {
 	return c.in, nil
 }
 
-// releaseRequest frees the current request and its memory reservation, if the request is large.
+// releaseRequest frees a large request, and returns its memory to the server's shared budget.
 //
-// Call it before waiting for the client. The server cannot reclaim the memory of a fully received request, so an idle
-// client could otherwise hold it forever.
+// Call it before waiting for the client. Nothing else frees a request that has been fully received, so an idle client
+// could otherwise tie up that memory forever.
 func (c *call) releaseRequest() {
 	if c.inTransfer != nil {
 		c.inTransfer.End()
@@ -201,8 +201,8 @@ func (c *call) hasCapacity(size int) bool {
 	return false
 }
 
-// flush sends the buffered replies, and blocks while the client is too slow to accept them. Afterwards the buffer can
-// take the reply that last failed to fit.
+// flush sends the buffered replies, and blocks while the client is too slow to accept them. If a reply was just refused
+// for lack of buffer space, the caller can add it after flush returns.
 func (c *call) flush() error {
 	if err := c.write(); err != nil {
 		return err
@@ -298,8 +298,8 @@ func (c *call) skipRequests(callErr error) {
 func (c *call) finish(err error) {
 	_ = c.write() // a failure means that the client has disconnected
 
-	// A real server copies names into trailers without escaping them. If a name has a character that HTTP forbids
-	// there, the call ends without a gRPC status, so we imitate that.
+	// End the call without a gRPC status if a trailer has a character that HTTP forbids, say from a stream name. This
+	// imitates EventStoreDB, which does not escape its trailers.
 	status := c.statusOf(err)
 	switch fails := c.Node.Dialect.Generation >= core.Generation20 && slices.ContainsFunc(status.Trailers, invalidInHeader); {
 	case fails && c.replied:

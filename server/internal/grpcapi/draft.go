@@ -21,7 +21,7 @@ import (
 
 // These limits apply to each append to a single stream.
 const (
-	maxDraftData   = 1 << 20  // EventStoreDB 23.10's default MaxAppendSize; 26.1's default exceeds maxDraftSize
+	maxDraftData   = 1 << 20  // EventStoreDB 23.10's default limit on event data; KurrentDB's exceeds maxDraftSize
 	maxDraftSize   = 64 << 20 // the most memory that one append may use
 	draftEventSize = 128      // the estimated memory of an event, excluding its type, data and metadata
 	maxDraftStream = 32 << 10 // the maximum length of the stream name in bytes
@@ -157,8 +157,8 @@ func (d *draft) copyToBody(b []byte) []byte {
 	return r.Body[len(r.Body)-len(b):]
 }
 
-// reserveMemory reserves the append's memory in the server-wide budget, and waits if the budget is exhausted. Until the
-// append is submitted, the call is aborted if its client stalls while other requests need the memory.
+// reserveMemory reserves the append's memory in the server-wide budget, and waits if the budget is exhausted. When
+// memory is short, the server may take it back by aborting a client that stalls in the middle of its append.
 func (d *draft) reserveMemory(c *call) *rpc.Status {
 	if d.transfer != nil {
 		d.transfer.Advance()

@@ -21,7 +21,7 @@ const noRetries = -1
 const eventOverhead = 160
 
 // add encodes an event into the send buffer. If the event does not fit, add returns false, and the caller must flush
-// and retry. at is the log position of the link if there is one, and otherwise of the event.
+// and retry. Pass the event's log position as at. For an event reached through a link, pass the link's position.
 func (w *eventWriter) add(e *core.Resolved, at store.Position, retries int32) (added bool, err error) {
 	c := w.call
 	if !c.hasCapacity(len(e.Event) + len(e.Link) + 2*eventOverhead) {

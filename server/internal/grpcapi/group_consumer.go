@@ -19,8 +19,8 @@ import (
 
 // These limits bound the memory that one consumer of a persistent subscription can use.
 const (
-	// maxUnread is how many unsent messages a consumer may have beyond its in-flight limit before it is disconnected.
-	// Such a backlog builds up only if messages time out, or if the client acks messages without reading them.
+	// maxUnread is how far a consumer's send queue may exceed its limit of unacked messages before we disconnect it.
+	// Say a client stops reading. Its messages time out and are queued again, so the queue would grow without end.
 	maxUnread = 1000
 
 	// Nack reasons and consumer names from the client are truncated to these lengths.
@@ -158,7 +158,7 @@ func (consumer *groupConsumer) Deliver(e *groups.Event, retries int) {
 	case consumer.err != nil: // drop the message; the group retries it once this consumer has left
 	case len(consumer.queued)-maxUnread >= min(consumer.Window, groups.MaxInFlight):
 		consumer.queued, consumer.err = nil, errSlowConsumer
-		consumer.UnsubscribeLater() // the call's goroutine cannot unsubscribe, because it is blocked on the client
+		consumer.UnsubscribeLater() // remove this slow consumer; its own goroutine is stuck sending to the client
 	default:
 		consumer.queued = append(consumer.queued, groups.Taken{Event: *e, Retries: retries})
 	}

@@ -243,7 +243,7 @@ func groupSettingsOf(o *rpcpb.GroupChange_Options) (*groups.Settings, error) {
 
 	s.Stream, s.StartFrom = dotnet.DecodeUTF8(string(name.GetName())), int64(from)
 	switch {
-	case s.StartFrom < -1: // a real server throws here before it validates the settings, so we do too
+	case s.StartFrom < -1: // a real server rejects this start with a generic error, before checking other settings
 		return nil, invalidRequest("Exception was thrown by handler.")
 	case s.Stream == access.AllStreams:
 		return nil, invalidRequest("$all is not a stream. Use the client's method for groups on $all.")

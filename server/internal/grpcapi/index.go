@@ -39,7 +39,7 @@ func (r *readCall) namesIndex() bool {
 }
 
 // serveIndex serves a read of, or a subscription to, a secondary index. Any node may answer, not just the leader. The
-// filter's window is ignored.
+// request's filter only names the index, so its checkpoint settings are ignored.
 func (r *readCall) serveIndex() error {
 	prefixes, from := r.options.GetFilter().GetStreams().GetPrefixes(), r.startPosition()
 	name := prefixes[0]
@@ -102,8 +102,8 @@ func (r *readCall) readIndex(name string, from int64) error {
 type indexCursor struct {
 	*readCall
 	name        string
-	lastAtStart int64            // the last commit position in any index when the subscription started, or -1
-	position    store.Position   // the start position, or the last event sent or skipped; endOfAll if there is none
+	lastAtStart int64            // the newest indexed commit position when catch-up began, or -1
+	position    store.Position   // the subscription continues after this; endOfAll means from the start
 	page        []store.Position // the positions of the events to send next
 	next        int64            // the prepare position at which the next catch-up page starts
 	more        bool             // the index may have another page of events
@@ -147,12 +147,12 @@ func (s *indexCursor) step() (err error) {
 	if s.position != endOfAll {
 		notice.Position = &rpcpb.Position{Commit: uint64(s.position.Commit), Prepare: uint64(s.position.Prepare)}
 	}
-	s.stopped = true // look for live events at once, without waiting for a commit
+	s.stopped = true // mark this step as unfinished, so that the next one runs without waiting for a commit
 	return s.sendCaughtUp(notice)
 }
 
-// nextPage looks up the positions of the next events to send. Like KurrentDB, it finds events by prepare position while
-// catching up, and in log order once the subscription is live.
+// nextPage looks up the positions of the next events to send. Like KurrentDB, it orders them by when they were written
+// while catching up, and by when they were committed once live. The two orders differ only for transactions.
 func (s *indexCursor) nextPage() (err error) {
 	switch {
 	case s.live:
@@ -179,8 +179,8 @@ func (s *indexCursor) visit(e *store.Record) bool {
 	case s.live:
 		return s.addEvent(e)
 	case !s.position.Before(e.Position()):
-		// Catch-up pages are sorted by prepare position, so an event of a transaction that committed later may have
-		// been sent already. Skip this event rather than move backward in the log.
+		// Skip an event that was committed before the last one sent, so that the client never moves backward in the
+		// log. This can happen with transactions, because catch-up reads events in write order, not commit order.
 		return true
 	case !s.addEvent(e):
 		return false

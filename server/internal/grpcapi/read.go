@@ -33,8 +33,8 @@ type readCall struct {
 // that its call was canceled.
 const maxStepRecords = 4096
 
-// realServerPageSize is the number of events that a real server reads at a time. We use it where clients can see the
-// difference.
+// realServerPageSize is the number of events that EventStoreDB reads at a time. Some of its replies depend on where a
+// page ends, so we use the same size to produce those replies.
 const realServerPageSize = 32
 
 // readOrSubscribe handles the Read method, which serves both reads and subscriptions.
@@ -170,8 +170,8 @@ func (r *readCall) startNumber() int64 {
 func (r *readCall) readStream() error {
 	left, sendNumbers := r.options.GetCount(), r.options.GetControl().GetCompatibility() >= 1
 
-	// The first page is as large as on a real server, because its size decides whether the client is sent the stream's
-	// first event number.
+	// Use EventStoreDB's size for the first page. If that page is empty, say because old events were truncated, the
+	// client is told where the stream now starts. With a larger page, we might omit that notice.
 	m := messages.StreamRead{Stream: r.stream, From: r.startNumber(), Count: int32(min(left, realServerPageSize)), Backward: r.options.GetBackward()}
 
 	var last int64 // the number of the last event that the store returned

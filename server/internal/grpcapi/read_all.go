@@ -124,8 +124,8 @@ func filterFailed(err error) *rpc.Status {
 	return rpc.NewStatus(rpc.InvalidArgument, "Cannot read $all: "+err.Error()+".")
 }
 
-// readFilter compiles the filter of a read request. It also returns the filter's window, the number of events on which
-// checkpoint intervals are based. The filter is nil if m is nil.
+// readFilter compiles the filter of a read request, and returns nil if there is none. It also returns window, a number
+// of events that the client chooses. A subscription's checkpoint interval is window times the client's multiplier.
 func readFilter(m *rpcpb.Filter) (filter *core.Filter, window uint64, err error) {
 	window = uint64(m.GetMax())
 	if m.GetDefaultWindow() != nil {

@@ -96,7 +96,7 @@ type method struct {
 	serve           func(*call) error
 	features        []string // the optional features that GetSupportedMethods reports
 	unsupported     bool     // the method always fails, so GetSupportedMethods omits it
-	bidirectional   bool     // the client may keep sending requests, without the usual one-minute timeout
+	bidirectional   bool     // the client may send requests at any time, so the call has no read timeout
 	clientStreaming bool     // the client sends a series of requests before it reads the reply
 	limit           int64    // the maximum size of a request in bytes; 0 selects the default
 }
@@ -105,7 +105,7 @@ type method struct {
 const (
 	maxCalls        = 10_000
 	maxRequest      = 256 << 10
-	maxReadRequest  = held.Block      // small, because a read keeps its names and filter outside the memory budget
+	maxReadRequest  = held.Block      // small: a read holds its request's data without reserving memory for it
 	maxLargeRequest = 16<<20 + 64<<10 // large enough for an event of the maximum size
 	maxCredentials  = 8 << 10
 )
@@ -129,8 +129,7 @@ func (s *Server) Committed(streams []string) { s.watchers.wake(streams) }
 // CancelCalls makes waiting calls, such as subscriptions, fail with the status that the server is shutting down.
 func (s *Server) CancelCalls() { s.shutdownOnce.Do(func() { close(s.shuttingDown) }) }
 
-// kurrent reports whether the server imitates KurrentDB over gRPC. It then follows the recordings of 26.1.0, rather
-// than those of EventStoreDB 23.10.6.
+// kurrent reports whether the server's gRPC API imitates KurrentDB 26.1.0. Otherwise, it imitates EventStoreDB 23.10.6.
 func (s *Server) kurrent() bool { return s.Node.Dialect.Kurrent }
 
 // ServeHTTP implements http.Handler.

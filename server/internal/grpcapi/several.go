@@ -20,12 +20,12 @@ import (
 
 // These limits keep a multi-stream append small, because all other writes wait while it is being stored.
 const (
-	maxSeveralBytes   = 32 << 20 // the total size of data, metadata, event types and stream names
+	maxSeveralBytes   = 32 << 20 // per multi-stream append, counting data, metadata, event types and stream names
 	maxSeveralRecords = 10_000
-	maxSeveralStreams = 1000 // includes streams that are only checked, not written
+	maxSeveralStreams = 1000 // per append, including streams whose version it checks without writing to them
 
-	// maxSeveralNames limits the total length of the stream names, counted once for each record and check. To recognize
-	// a retried append, the server caches each event ID with its stream name. The whole append must fit in that cache.
+	// maxSeveralNames limits the total bytes of stream names in one append, counting a name each time that it is used.
+	// To detect retries, the server caches each event ID with its stream name. The whole append must fit in that cache.
 	maxSeveralNames = 2 << 20
 )
 
@@ -51,7 +51,7 @@ type severalAppend struct {
 	core.Several
 	call    *call
 	byName  map[string]int // maps each upper-cased stream name to its index in Parts
-	written []int          // indexes of the Parts that have events, ordered by their first event
+	written []int          // the streams that get events, as indexes into Parts, in order of first write
 
 	size, nameBytes int
 	recordBytes     int              // the bytes counted toward the MaxAppendSize setting so far
@@ -94,7 +94,7 @@ func severalMethod(read func(*severalAppend) error, conflict func([]core.Part) e
 			reply.Streams = append(reply.Streams, &rpcpb.StreamState{Stream: s.Parts[i].Stream, State: s.Parts[i].State})
 		}
 
-		// Release the append's memory first, because a large reply may need it.
+		// Return the append's memory to the server's budget first. Otherwise, a large reply might have to wait for it.
 		s.eachTransfer((*held.Transfer).End)
 		s.Parts = nil
 		c.releaseRequest()
@@ -169,7 +169,7 @@ func (s *severalAppend) readRecords() error {
 	if err != nil {
 		return err
 	}
-	s.reserved = len(b) // the events point into the request, whose memory is already accounted for
+	s.reserved = len(b) // nextRequest has already reserved these bytes, so don't reserve them again
 
 	// Add the consistency checks first, so that each check has the same index in s.Parts as in the request.
 	if err := eachField(b, 2, s.addCheck); err != nil {
@@ -222,8 +222,8 @@ func (s *severalAppend) addNamedRecord(b []byte) error {
 		return undecodable(err)
 	}
 
-	// KurrentDB would store the events of two streams that differ only in case in the first stream. We reject such an
-	// append instead.
+	// Reject an append to two streams whose names differ only in case, such as "Foo" and "foo". KurrentDB would
+	// silently put all of their events into one stream.
 	i, known := s.byName[strings.ToUpper(r.stream)]
 	if known && s.Parts[i].Stream != r.stream {
 		return invalidField(nameRecords, "Stream", fmt.Sprintf("The streams '%s' and '%s' differ only in case. Append to them in separate requests.",
@@ -300,8 +300,8 @@ func (s *severalAppend) checkSizeSettings(stream string, r *severalRecord) error
 	return nil
 }
 
-// addSize adds a stream name and size more bytes to the append's totals, and fails if a limit is exceeded. For a large
-// append it also reserves memory, and waits if none is available.
+// addSize counts an item toward the append's size limits, and fails if one is exceeded. The item's bytes are size plus
+// the length of its stream name. For a large append, it also reserves memory, and waits if none is available.
 func (s *severalAppend) addSize(stream string, size int) error {
 	s.size += len(stream) + size
 	s.nameBytes += len(stream)

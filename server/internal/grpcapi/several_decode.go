@@ -64,8 +64,8 @@ func decodeCheck(b []byte) (*rpcpb.StreamState, error) {
 	return m.GetStream(), err
 }
 
-// severalRecord is one record of a multi-stream append, decoded except for its properties. Its slices point into the
-// request's buffer.
+// severalRecord is one event of a multi-stream append, as the client sent it. Its key-value metadata (the "properties")
+// is not decoded yet. Its slices point into the request's buffer.
 type severalRecord struct {
 	id, stream    string
 	hasID         bool

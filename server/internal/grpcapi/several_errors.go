@@ -137,8 +137,8 @@ func severalTooLarge(what string, size, limit int) error {
 	return withDetail(s, streamsErrors+"AppendTransactionSizeExceededErrorDetails", &rpcpb.SeveralTooLarge{Size: int32(size), Limit: int32(limit)})
 }
 
-// sessionConflict returns the error for an AppendSession call in which a stream was not in the expected state. It
-// reports the first failed stream that is deleted, or else the first stream that failed.
+// sessionConflict returns the error for an AppendSession call in which some streams were not in the expected state. The
+// error names only one of those streams. A deleted stream takes priority, and otherwise the first one is named.
 func sessionConflict(parts []core.Part) error {
 	if i := slices.IndexFunc(parts, func(p core.Part) bool { return p.Failed && p.State < core.ExpectNoStream }); i >= 0 {
 		stream := shortened(parts[i].Stream)
@@ -157,8 +157,8 @@ func conflictOf(p *core.Part) *rpcpb.StreamConflict {
 	return &rpcpb.StreamConflict{Stream: shortened(p.Stream), Expected: p.Expected, Actual: p.State}
 }
 
-// maxChecksText is the message length after which no more failed checks are listed. It keeps the status below the 8 KiB
-// that clients accept.
+// maxChecksText is the length at which an append's error message stops listing conflicting streams. Clients accept only
+// 8 KiB for the whole gRPC status, which also repeats the list in its details.
 const maxChecksText = 1500
 
 // failedChecks returns the error for an AppendRecords call, listing the consistency checks that failed.

@@ -36,8 +36,8 @@ type propertyWriter struct {
 	depth int
 }
 
-// record writes the properties of r as a JSON object, followed by the schema properties that the server adds. If both
-// have the same key, the server's value wins.
+// record writes the key-value pairs that the client attached to an event as a JSON object. It then adds keys that
+// describe the event's schema, such as "$schema.name". These replace any client keys of the same name.
 func (w *propertyWriter) record(r *severalRecord) error {
 	schemaProperties := [][2]string{{schemaName, r.schema.GetName()}, {schemaFormat, r.schema.GetFormat().String()}}
 	if r.schema.GetFormat() != rpcpb.SeveralRecord_Json {

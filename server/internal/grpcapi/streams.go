@@ -25,8 +25,8 @@ func streamIsDeleted(stream string) *rpc.Status {
 // noStreamNameError returns the status for a request without a stream name. given is true if the name is present but
 // empty.
 func (c *call) noStreamNameError(given bool) *rpc.Status {
-	// From 24.10 on, a real server lets an empty name reach its permission check, which denies everyone. We do the same
-	// when we imitate KurrentDB.
+	// When we imitate KurrentDB with authorization enabled, answer an empty name with "access denied". Real servers do
+	// that from 24.10 on, whoever the user is.
 	if given && c.kurrent() && c.Users.Anonymous() == nil {
 		return errDenied
 	}

@@ -56,9 +56,11 @@ func (r *readCall) subscribe(s readCursor) error {
 // subscription starts. From there on it delivers every stored event.
 type streamCursor struct {
 	*readCall
-	passed  int64 // all events up to this number have been sent or skipped
-	last    int64 // the number of the last event that the client has, or -1 if it has none
-	missing bool  // delays the caught-up notice until the stream exists, as EventStoreDB 23.10 does
+	passed int64 // all events up to this number have been sent or skipped
+	last   int64 // the number of the last event that the client has, or -1 if it has none
+	// missing is true until the stream exists, if we imitate EventStoreDB 23.10. That version does not tell a client
+	// that it has caught up with a nonexistent stream.
+	missing bool
 }
 
 func (s *streamCursor) begin() error {
@@ -122,7 +124,7 @@ func (s *streamCursor) step() (err error) {
 
 // sendCaughtUp tells the client that the subscription has delivered all existing events and is now live.
 func (r *readCall) sendCaughtUp(notice *rpcpb.ReadReply_CaughtUp) error {
-	// KurrentDB fills in the notice, but EventStoreDB 23.10 sends it empty, so we do the same.
+	// Only KurrentDB puts details in the notice. Send it empty when we imitate EventStoreDB 23.10.
 	notice.Time = r.noticeTime()
 	if !r.kurrent() {
 		notice = nil
@@ -148,7 +150,7 @@ type logCursor struct {
 	checkpoint store.Position // where the client can resume without gaps or duplicates; endOfAll if unknown
 
 	filter           *core.Filter // nil for an unfiltered subscription, which gets no checkpoints
-	window, interval uint64       // in events; a checkpoint is sent after each interval
+	window, interval uint64       // numbers of events; we send a checkpoint every interval, a multiple of window
 	examined         uint64       // the number of events examined since the last checkpoint
 }
 
@@ -177,7 +179,9 @@ func (s *logCursor) begin() (err error) {
 	switch {
 	case s.kurrent():
 		s.next = from.Next()
-	case found: // EventStoreDB 23.10 skips the first event even if it is past the start position, so we do too
+	// Skip the first event, assuming that it is the one at the start position, which the client already has.
+	// EventStoreDB 23.10 does this even if it is a later event.
+	case found:
 		s.next, s.checkpoint = first.Next(), first
 	default:
 		s.next = end
@@ -204,14 +208,14 @@ func (s *logCursor) step() error {
 // visit sends an event to the client if it passes the filter, and adds a checkpoint when one is due. It returns false
 // if the scan must stop at this event.
 func (s *logCursor) visit(e *store.Record) bool {
-	// Checkpoints are added without a capacity check, so stop here if the send buffer is already full.
+	// Stop if the send buffer is full. Even an event that the filter rejects can add a checkpoint message to it.
 	if s.filter != nil && !s.hasCapacity(0) {
 		s.stopped = true
 		return false
 	}
 
-	// While a real server catches up, its checkpoints name either the last event sent, or the start of the last filter
-	// window as (commit, 0). We report the same positions.
+	// Send the event if it matches, and advance the checkpoint. While catching up, a real server advances it past
+	// filtered-out events only once every s.window events, and with a prepare position of 0. We do the same.
 	switch hidden := s.Node.GRPCRules.HiddenFromAll(e.Stream); {
 	case hidden && s.filter == nil:
 	case !hidden && s.matches(s.filter, e):

@@ -32,7 +32,7 @@ type Transfer struct {
 	memory       *Memory
 	size         int64
 	lastProgress time.Time // when the transfer began, or the client last sent or read a block
-	abort        func()    // aborts the transfer; nil if the server is not waiting for the client
+	abort        func()    // cuts off a stalled client; set to nil once the whole request body has arrived
 }
 
 // Begin reserves size bytes for a transfer, and returns false if there is not enough memory. To free memory, it aborts

@@ -71,7 +71,7 @@ const discoverLeader = "DiscoverLeader"
 func newClusterMember(d *core.Rules, known *KnownMember) member {
 	identity := known.Identity
 	if !known.Known {
-		// The member has never been in contact, so report its HTTP address as its TCP address too.
+		// We have never heard from this member, so use its HTTP address as a placeholder for its TCP address.
 		identity.TCP = identity.HTTP
 		identity.Secure.Port = 0
 	}

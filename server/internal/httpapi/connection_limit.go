@@ -128,12 +128,12 @@ func (h *Server) connContext(ctx context.Context, conn net.Conn) context.Context
 	return context.WithValue(ctx, connectionKey{}, c)
 }
 
-// connState tracks the state of each connection, and counts its goroutine so that Close can wait for it. net/http
-// reports StateNew before starting the goroutine, and the goroutine itself reports the last state.
+// connState is called by net/http whenever a connection changes state. It records the state, and counts the goroutines
+// that serve connections, so that Close can wait for them.
 func (h *Server) connState(conn net.Conn, state http.ConnState) {
 	switch state {
 	case http.StateNew:
-		h.running.Add(1)
+		h.running.Add(1) // net/http has not started the goroutine yet, so Close cannot miss it
 		// Set a deadline ourselves, because early Go 1.26 releases wait forever for a connection's first bytes.
 		_ = conn.SetReadDeadline(time.Now().Add(headerTimeout))
 		return

@@ -8,8 +8,8 @@ import (
 	"github.com/goeventstore/eventstore/server/internal/held"
 )
 
-// These limits bound the effort spent on discarding an unread request body. The client must also keep sending at least
-// 64 KiB per second (held.IdleAfter).
+// The server reads and discards the unread part of a request body, but gives up at these limits. It also gives up if
+// the client sends less than 64 KiB per second.
 const (
 	maxDropped  = 256 << 20
 	dropTimeout = time.Minute

@@ -88,8 +88,8 @@ func (c *call) fromSettings(s *groups.Settings) groupSettings {
 	}
 }
 
-// groupSettings reads and validates a group's settings from the request body. Missing fields get their defaults. If the
-// body is not valid JSON, all fields do.
+// groupSettings reads and validates a persistent subscription's settings from the request body. Missing fields get
+// their defaults. A body that is not valid JSON is treated like an empty object.
 func (c *call) groupSettings() (*groupSettings, *response) {
 	b, rejection := c.readBody(maxSmallBody)
 	if rejection != nil {

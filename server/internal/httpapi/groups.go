@@ -234,9 +234,8 @@ func (c *call) listGroups(service *groupservice.Service) response {
 	return c.json(http.StatusOK, all)
 }
 
-// groupPositions reports a group's progress in JSON replies: its last checkpoint and the last event that it has seen.
-// From 21.6 on, each value is also sent as a string. For a group on $all, the strings are log positions, and we send
-// them in every emulated version.
+// groupPositions is the part of a JSON reply that shows a persistent subscription's progress: its last checkpoint and
+// the last event that it has seen. Each is given as a number, and in some replies also as a string.
 type groupPositions struct {
 	LastProcessed     int64 `json:"lastProcessedEventNumber"`
 	LastProcessedText any   `json:"lastCheckpointedEventPosition,omitempty"`
@@ -250,7 +249,8 @@ func (c *call) groupPositions(g *groups.Stats) groupPositions {
 		return p
 	}
 
-	// In replies that have the string fields, a missing position is reported as the number 0 and a null string.
+	// From 21.6 on, and for any group on $all, add the positions as strings. If the group has no position yet, leave
+	// the string unset and report the number 0.
 	p.LastProcessed = max(g.Checkpoint, 0)
 	if g.CheckpointText != "" {
 		p.LastProcessedText = g.CheckpointText

@@ -21,16 +21,16 @@ const (
 	typeProjectionConfig
 )
 
-// messageNumbers holds the numeric ID of one message type in 4.1, and from 20.6, 21.6, 22.6 and 23.10 on. Replies
-// include the label only from 23.10 on.
+// messageNumbers holds the numeric ID of one message type in each range of EventStoreDB versions. The ranges change at
+// 20.6, 21.6 (since2110), 22.6 and 23.10. label is a category name that replies include from 23.10 on.
 type messageNumbers struct {
 	before20, since20, since2110, since226, since2310 int
 	label                                             string
 }
 
-// messageTypes lists the message type IDs recorded from real servers.
+// messageTypes lists the numeric IDs of each message type, as recorded from real servers.
 //
-// The projection IDs for 20.10 are a guess. We assume the same offset from the user IDs as in later versions.
+// The typeProjection rows are a guess for 20.10: we put them as far above the typeUser rows as in later versions.
 var messageTypes = [...]messageNumbers{
 	typePing:              {177, 105, 112, 113, 123, "Http"},
 	typeUserUpdate:        {50, 228, 236, 238, 259, "Other"},

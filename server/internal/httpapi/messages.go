@@ -138,7 +138,7 @@ var nakActions = map[string]groups.Action{"park": groups.Park, "retry": groups.R
 const nakText = "Nacked from HTTP"
 
 // ackMessages acks or nacks the messages with the given IDs. As in EventStoreDB, an unknown message or group is not an
-// error. Only the router checks permissions, so versions before 5.0 require none.
+// error, and before version 5.0 anyone may make this request.
 func (c *call) ackMessages(texts []string, nak bool) response {
 	ids := make([]uuid.UUID, len(texts))
 	for i, text := range texts {
@@ -149,7 +149,8 @@ func (c *call) ackMessages(texts []string, nak bool) response {
 	}
 
 	key := []byte(groupservice.Key(c.params[0], c.params[1]))
-	noConsumer := messages.ID(uuid.New()) // a random consumer ID, so that no real consumer has a slot freed
+	// An HTTP request does not come from a connected consumer, so use an ID that matches none of them.
+	noConsumer := messages.ID(uuid.New())
 	if nak {
 		c.groups.Nak(key, noConsumer, ids, nakActions[strings.ToLower(c.URL.Query().Get("action"))], nakText)
 	} else {

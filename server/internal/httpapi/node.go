@@ -61,7 +61,7 @@ func (e Endpoint) String() string { return net.JoinHostPort(e.IP, strconv.Itoa(e
 
 func newNodeIdentity(cfg *Config) Identity {
 	n := Identity{
-		Instance:          uuid.New(), // only the log writer may call Config.NewID
+		Instance:          uuid.New(), // not cfg.NewID, which only the goroutine that writes the log may call
 		epoch:             uuid.New(),
 		TCP:               endpointOf(cfg.TCPURL),
 		Secure:            endpointOf(cfg.SecureURL),
@@ -237,7 +237,7 @@ type member struct {
 	Version            string    `json:"esVersion,omitempty"`         // present from 23.10 on
 }
 
-// httpPorts holds a node's HTTP addresses in the gossip format of older versions, which say "master" and "slave".
+// httpPorts holds a node's HTTP addresses in the gossip format that EventStoreDB used before 20.6.
 type httpPorts struct {
 	InternalHTTPIP   string `json:"internalHttpIp"`
 	InternalHTTPPort int    `json:"internalHttpPort"`
@@ -245,7 +245,7 @@ type httpPorts struct {
 	ExternalHTTPPort int    `json:"externalHttpPort"`
 }
 
-// httpEndPoint holds a node's HTTP address in the gossip format of newer versions, which say "leader" and "follower".
+// httpEndPoint holds a node's HTTP address in the gossip format that EventStoreDB uses from 20.6 on.
 type httpEndPoint struct {
 	InternalIP   string `json:"internalHttpEndPointIp,omitempty"` // only KurrentDB sends this
 	InternalPort int    `json:"internalHttpEndPointPort,omitempty"`

@@ -13,16 +13,13 @@ import (
 func (a *api) since(g core.Generation) bool { return a.dialect.Generation >= g }
 
 // A permission reports whether the user who made a request may use a route.
-//
-// From 20.6 on, the router checks the route's allow field. For older versions, each handler does its own checks, and
-// 5.0 also has a role check in the router.
 type permission func(*call) bool
 
 // rolePermission returns the permission that EventStoreDB 5.0.2 to 5.0.12 require for a route, or nil if the route is
 // public. These versions look only at the user's roles.
 func rolePermission(r *route) permission {
 	switch resource := r.segments[1]; {
-	// EventStoreDB 5.0 omits the check for pages that are read forward, so we do too.
+	// Stream routes require a signed-in user. EventStoreDB 5.0 omits this check for forward reads, so we do too.
 	case resource == "streams" && !strings.Contains(r.path, "/forward/"):
 		return signedIn
 	case resource == "users" && r.path != "/users/$current" && !strings.HasSuffix(r.path, "/change-password"):

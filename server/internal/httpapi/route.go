@@ -41,7 +41,7 @@ type api struct {
 	identity   Identity
 	started    time.Time
 	atomPub    bool         // whether the stream routes are enabled
-	null       any          // encodes a missing JSON value: omitted before 21.6, null since
+	null       any          // the value for unset JSON fields: they are omitted before 21.6, and null from then on
 	eTagSeed   maphash.Seed // seeds the hash in ETags, from 20.6 on
 	memory     *held.Memory
 	buildSlots chan struct{} // a semaphore that limits how many pages are built at once
@@ -74,8 +74,8 @@ type call struct {
 // response describes the HTTP reply that a handler wants to send.
 type response struct {
 	status int
-	// reason replaces the standard reason phrase if it is not empty. We use EventStoreDB's phrases, although clients
-	// should not depend on them. HTTP/2 has no status line, so there the reason of an error can become the body.
+	// reason, if set, replaces the standard text after the status code, such as "Not Found". We use EventStoreDB's
+	// wording, although clients should not depend on it.
 	reason    string
 	media     string   // the Content-Type; "" omits the header
 	header    []string // alternating header names and values
@@ -202,6 +202,7 @@ func (a *api) answer(w http.ResponseWriter, r *http.Request) response {
 		}
 	}
 
+	// From 20.6 on, check permissions here. Older versions leave that to each handler, and 5.0 adds a role check.
 	if found.allow != nil && a.since(core.Generation20) && !found.allow(c) {
 		return permissionDenied
 	}

@@ -100,7 +100,7 @@ const (
 	maxCalls         = 100
 	callWindow       = 768 << 10 // the flow-control window of a single call, in bytes
 	connectionWindow = 1 << 20
-	pingAfter        = 10 * time.Second // how long a client may be silent before a ping, and then take to answer
+	pingAfter        = 10 * time.Second // ping a client that is silent this long, and wait as long for its answer
 )
 
 // New returns a Server that does not accept connections yet.
@@ -136,7 +136,8 @@ func New(cfg *Config) *Server {
 		ConnContext:       h.connContext,
 	}
 	h.server.Protocols.SetHTTP1(true)
-	h.server.Protocols.SetUnencryptedHTTP2(true) // also covers TLS, which our listener hides from net/http
+	// Our listener handles TLS itself, so to net/http every HTTP/2 connection looks unencrypted.
+	h.server.Protocols.SetUnencryptedHTTP2(true)
 	return h
 }
 

@@ -126,8 +126,8 @@ func (c *call) requireLeader() (bool, *response) {
 	return c.boolHeader(headerRequireMaster, false)
 }
 
-// resolveLinks reports whether a read should resolve link events. From 20.6 on, EventStoreDB resolves links even if the
-// request header says false, so we do too.
+// resolveLinks reports whether a read should replace links with the events that they point to. Before 20.6, a request
+// header decides. From 20.6 on, EventStoreDB always replaces them, so we do too.
 func (c *call) resolveLinks() (bool, *response) {
 	resolve, rejection := c.boolHeader(headerResolveLinks, true)
 	return resolve || c.since(core.Generation20), rejection
@@ -370,10 +370,10 @@ func parseEvents(body []byte) []messages.NewEvent {
 	return events
 }
 
-// eventBytes converts the data or metadata of a posted event to the bytes to store. An object or array is stored as
-// indented JSON, even if it was sent inside a string. Any other string is stored as text, and other values as no data.
+// eventBytes converts the data or metadata of a posted event to the bytes to store. A JSON object or array is indented,
+// even if it was sent inside a string. Other strings are stored as text, and anything else is dropped.
 //
-// Indenting stops once the result exceeds left bytes, so a longer result is incomplete and must be rejected.
+// The argument "left" is a size limit. A longer result may have been cut short, so the caller must reject it.
 func eventBytes(value json.RawMessage, left int) (b []byte, isJSON bool) {
 	if len(value) == 0 {
 		return nil, false

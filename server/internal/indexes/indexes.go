@@ -41,7 +41,7 @@ type Set struct {
 
 	mu          sync.Mutex
 	next        store.Position // the log position where indexing continues
-	scavengedTo int64          // how far the log was scavenged when the indexes were last reset
+	scavengedTo int64          // the log's ScavengedTo value; when that changes, we rebuild the lists below
 	all         list
 	categories  map[string]*list
 	types       map[string]*list
@@ -89,21 +89,22 @@ func (s *Set) Page(ctx context.Context, name string, prepare int64, backward boo
 // also flushes them when it stops.
 const flushThreshold = 50_000
 
-// applySkipBug applies the paging bug of KurrentDB 26.0 to a correct forward page, if that bug is enabled. The caller
-// must hold s.mu.
+// applySkipBug imitates a bug of KurrentDB 26.0 that makes forward reads of an index skip events. If the bug is
+// enabled, it turns a correct page of results into the faulty page of that version. The caller must hold s.mu.
 func (s *Set) applySkipBug(l *list, page []store.Position, limit int) []store.Position {
 	if !s.SkipsLike260 || len(page) < limit {
 		return page
 	}
 
-	// Work out which entries a real server would not have flushed to its index file yet.
+	// A real server keeps its newest index entries in memory, and the rest in a file. The bug occurs at the boundary
+	// between them, so work out where that would be.
 	added := s.all.from(func(p store.Position) bool { return p.Commit > s.startedAt })
 	inMemory := added[len(added)/flushThreshold*flushThreshold:]
 	if len(inMemory) == 0 || page[limit-1].Prepare >= inMemory[0].Prepare {
 		return page
 	}
 
-	// The whole page came from the file. A real server now adds a page from memory, and skips the rest of the file.
+	// Reproduce the bug: jump ahead to the newest entries and add a second page of those, skipping all in between.
 	return append(page, l.forward(inMemory[0].Prepare, limit)...)
 }
 
@@ -135,8 +136,8 @@ func (s *Set) withIndex(ctx context.Context, name string, f func(*list)) error {
 // maxBatch is the most log records that are indexed in one batch. It limits how long the lock is held.
 const maxBatch = 4096
 
-// extend indexes the next batch of log records, and reports whether the indexes have reached the commit position at.
-// Events that Hold keeps back do not count. The caller must hold s.mu.
+// extend adds the next batch of log records to the indexes. It reports whether they are now complete up to the given
+// commit position, or up to where Hold has paused indexing. The caller must hold s.mu.
 func (s *Set) extend(at int64) (done bool, err error) {
 	// Rebuild the indexes after a scavenge. Otherwise, reads would keep looking for the removed events.
 	if to := s.log.ScavengedTo(); to != s.scavengedTo {
@@ -154,7 +155,8 @@ func (s *Set) extend(at int64) (done bool, err error) {
 
 	left := maxBatch
 	err = s.log.Log(s.next, at, func(r *store.Record) bool {
-		if r.Commit > at { // after a scavenge, the store can return records beyond the requested limit
+		// Check the limit ourselves. The store raises it if a scavenge has already covered later records.
+		if r.Commit > at {
 			return false
 		}
 
@@ -232,7 +234,7 @@ func (s *Set) Walk(page []store.Position, backward bool, yield func(*store.Recor
 			return page, err
 		}
 
-		// If the scan did not find the next event, a scavenge has removed it.
+		// If the read did not find the event at page[0], a scavenge has removed it. Move on to the next position.
 		if len(page) == left && !rejected {
 			page = page[1:]
 		}

@@ -11,7 +11,7 @@ import (
 // list holds the log positions of the events in one index. The pages that it returns are copies.
 type list struct {
 	positions []store.Position // sorted in log order
-	span      int64            // the largest distance between an event's prepare and commit positions
+	span      int64            // the largest Commit minus Prepare in positions; bounds a search by Prepare
 }
 
 func (l *list) add(p store.Position) {
@@ -44,7 +44,8 @@ func (l *list) forward(prepare int64, limit int) []store.Position {
 
 // backward returns up to limit entries whose prepare position is at most prepare, highest prepare position first.
 func (l *list) backward(prepare int64, limit int) []store.Position {
-	// A transaction commits later than it prepares, so the search must begin up to span past the start position.
+	// Find the last entry that could qualify. The list is sorted by commit position, but we search by prepare position,
+	// which can be lower by as much as l.span.
 	end := len(l.positions) - len(l.from(func(p store.Position) bool { return p.Commit-l.span > prepare }))
 	page := make([]store.Position, 0, min(limit, end))
 	for i := end - 1; i >= 0 && len(page) < limit; i-- {

@@ -19,8 +19,8 @@ const (
 
 // backtracking matches a pattern with the regexp2 engine, which can take exponential time.
 //
-// A match gets a time limit only if it could be slow, and never inside a testing/synctest bubble. The reason is that
-// regexp2 enforces the limit with a global goroutine, which outlives the server by two seconds and breaks such bubbles.
+// Only matches that could be slow get a timeout, because regexp2's timer goroutine outlives the server by two seconds.
+// Under testing/synctest no match gets one, because that goroutine would break the test.
 type backtracking struct {
 	engine *regexp2.Regexp
 	tree   *syntax.RegexNode

@@ -12,7 +12,8 @@ import (
 	"github.com/goeventstore/eventstore/internal/protocol/dotnet"
 )
 
-// maxSteps is the most steps that a match may take without a time limit. That many take tens of milliseconds.
+// maxSteps separates cheap regexp matches from those that need a timeout. A match that could take more steps than this
+// gets one. This many steps take tens of milliseconds.
 const maxSteps = 4_000_000
 
 // ErrLimit is returned if a match needs too much time or memory.
@@ -48,7 +49,8 @@ func CompileGo(pattern string) (*Pattern, error) {
 	return &Pattern{goRegexp: re}, nil
 }
 
-// uncountedSteps is how many steps of a linear-time match are not counted as its cost. They take only microseconds.
+// uncountedSteps is subtracted from the work that Match reports for Go's regexp engine, so that short matches count as
+// free. This many steps take only microseconds.
 const uncountedSteps = 4096
 
 // Match reports whether text contains a match, and estimates how many steps the search took. The only possible error is
@@ -59,7 +61,8 @@ func (p *Pattern) Match(text string) (found bool, steps int, err error) {
 		return p.goRegexp.MatchString(text), 0, nil
 	case p.linear != nil && len(text) <= maxSteps/p.linear.Size():
 		return p.linear.MatchString(text), max(0, len(text)*p.linear.Size()-uncountedSteps), nil
-	case p.backtracking == nil: // the text is too long for Go's regexp, which has no time limit
+	// The text is too long for Go's regexp, which cannot time out. Compile the pattern for the engine that can.
+	case p.backtracking == nil:
 		p.backtracking, err = compileBacktracking(p.source)
 		if err != nil {
 			return false, 0, ErrLimit

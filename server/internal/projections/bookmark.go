@@ -8,9 +8,9 @@ import (
 	"github.com/goeventstore/eventstore/server/internal/store"
 )
 
-// A projection that is stopped or catching up stores its position in the stream $projections-NAME-position, because the
-// links of the other projections do not show how far it got. The position is committed together with those links. A
-// projection that was never stopped has no such stream.
+// These constants name the stream, $projections-NAME-position, in which a projection that was stopped saves its
+// progress until it has caught up. Otherwise, a restart would assume that it got as far as the other projections. The
+// progress is committed together with their output.
 const (
 	positionSuffix = "-position"
 	typePosition   = "$ProjectionPosition"
@@ -31,8 +31,8 @@ func (b bookmark) position() store.Position {
 
 func positionStream(id id) string { return streamPrefix + projections[id].name + positionSuffix }
 
-// addBookmarks adds an event to the batch for each projection whose stored position needs updating. It returns the new
-// bookmarks of all projections. atEnd is true if the batch reaches the end of the log.
+// addBookmarks saves the progress (bookmark) of projections that lag behind, by adding an event to the pending write
+// for each change. It returns all projections' bookmarks. atEnd is true if the whole log has been read.
 func (p *Projector) addBookmarks(atEnd bool) [projectionsCount]bookmark {
 	all := p.bookmarks
 	for i := range all {
@@ -56,8 +56,7 @@ func (p *Projector) addBookmarks(atEnd bool) [projectionsCount]bookmark {
 	return all
 }
 
-// lastBookmark returns the latest position that a projection has stored, as of the commit at. It skips any other events
-// in the position stream.
+// lastBookmark returns the progress that a projection last saved, up to the given commit position.
 func (p *Projector) lastBookmark(id id, at int64) (last bookmark, err error) {
 	stream := positionStream(id)
 	head, err := p.node.Store.Head(stream, at)

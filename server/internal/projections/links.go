@@ -33,8 +33,8 @@ type projection struct {
 	name   string
 	prefix string // the common prefix of the index streams' names; for $streams, the whole name
 	typ    string // the event type of the links
-	// The metadata of every link begins with one of these prefixes, which contain the projection's number. EventStoreDB
-	// 5.0 renumbered some projections, so the second prefix is for 5.0 and later.
+	// Every link's metadata begins with a fixed prefix, whose number tells which projection wrote it. EventStoreDB 5.0
+	// changed some of the numbers, so the newer prefix is for 5.0 and later.
 	metadataPrefix, newerMetadataPrefix string
 }
 
@@ -64,7 +64,7 @@ type source struct {
 	record      *store.Record // the record as it appears in the log; it may itself be a link
 	event       *store.Record // the record itself or, for a link, its target; nil if the target is missing
 	owner       string        // the record's stream or, for stream metadata, the stream that it describes
-	deletes     bool          // the event marks the owner stream as deleted
+	deletes     bool          // true if the event records the deletion of a stream
 	correlation string        // the $correlationId from the event's metadata, or ""
 }
 
@@ -74,7 +74,7 @@ func isIndexed(r *store.Record) bool {
 	return r.Kind == store.Event && !strings.HasPrefix(strings.TrimPrefix(r.Stream, store.MetastreamPrefix), "$")
 }
 
-// index adds the links that the projections write for a log record to the current batch.
+// index runs the system projections on one log record, and adds the resulting link events to the pending write.
 func (p *Projector) index(r *store.Record) error {
 	if !isIndexed(r) {
 		return nil
@@ -102,8 +102,9 @@ func (p *Projector) index(r *store.Record) error {
 	return nil
 }
 
-// follow returns the event that a link points to, or nil if that event is missing. ok is false if the link must not be
-// indexed: its target stream is missing or deleted, or its metadata is not a JSON object.
+// follow returns the event that the link r points to, or nil if there is no such event.
+//
+// ok is false if r must be skipped: it points into a missing or deleted stream, or r's metadata is not a JSON object.
 func (p *Projector) follow(r *store.Record) (target *store.Record, ok bool, err error) {
 	var e messages.EventRecord
 	if err := e.Decode(r.Encoded, nil); err != nil {
@@ -131,8 +132,8 @@ func (p *Projector) follow(r *store.Record) (target *store.Record, ok bool, err 
 	return target, result != messages.ReadEventNoStream && result != messages.ReadEventStreamDeleted, err
 }
 
-// isDelete reports whether an event marks a stream as deleted, either as a tombstone or as soft-delete metadata. ok is
-// false for invalid metadata. EventStoreDB does not index such an event, so the caller skips it too.
+// isDelete reports whether an event marks a stream as deleted, either as a tombstone or as soft-delete metadata. If the
+// event holds invalid stream metadata, ok is false and the caller must skip it, as EventStoreDB does.
 func isDelete(d *core.Rules, r *store.Record, isMeta bool) (deletes, ok bool) {
 	if !isMeta {
 		return r.Type == core.TypeStreamDeleted, true
@@ -175,7 +176,7 @@ func (p *Projector) link(s *source) {
 			switch {
 			case e == nil:
 				return append(b, "-1@"...)
-			case e.Type == core.TypeLink: // a link to a link, or an ordinary event with the link type: copy its data
+			case e.Type == core.TypeLink: // e has the link type itself, so point to whatever e points to
 				return append(b, core.EventData(e.Encoded)...)
 			default:
 				return appendLinkData(b, e.Number, e.Stream)
@@ -188,11 +189,11 @@ func (p *Projector) link(s *source) {
 		if s.deletes {
 			typ = typeDeleted
 		}
-		// For a metadata event, the link names the stream that the metadata describes, not the metadata stream.
+		// Link to the event under its type. For an event in a metadata stream, such as $$orders, the link names orders.
 		p.add(byType, typ, "", s, func(b []byte) []byte { return appendLinkData(b, r.Number, s.owner) })
 	}
 
-	// $by_correlation_id skips links that point into another stream.
+	// Index the event by its correlation ID, unless r is merely a link to an event outside r's own stream.
 	if e != nil && e.Stream == r.Stream && e.Type != core.TypeLink && p.wants(byCorrelation, r) {
 		if correlation, ok := correlationToIndex(p.node.Dialect, e); ok {
 			p.add(byCorrelation, correlation, "", s, func(b []byte) []byte { return appendLinkData(b, e.Number, e.Stream) })
@@ -214,8 +215,9 @@ func appendLinkData(b []byte, number int64, stream string) []byte {
 	return append(b, stream...)
 }
 
-// add appends one link to the current batch, unless the projection is stopped or has already indexed the event. name
-// selects the index stream, and data appends the link's data. A non-empty origin is stored as $o in the metadata.
+// add queues one link event for writing, unless the projection is stopped or has already handled the source event. The
+// link goes to the projection's stream for name, such as $ce-orders for "orders". The data callback appends the link's
+// body to a buffer. origin, if set, is the stream name to record in the link's "$o" metadata field.
 func (p *Projector) add(id id, name, origin string, s *source, data func([]byte) []byte) {
 	if !p.wants(id, s.record) {
 		return
@@ -356,13 +358,13 @@ func correlationOf(d *core.Rules, r *store.Record) string {
 	return ""
 }
 
-// writtenLink describes a link found in the log that a system projection wrote.
+// writtenLink describes a link event that a system projection wrote earlier, as read back from the log.
 type writtenLink struct {
 	by    id
 	epoch int64
 	cause store.Position // the position of the event that the link indexes
-	// newer is true if the link's format proves that the server was emulating 5.0 or later, and so was also running
-	// $by_correlation_id. It is false if older versions write the same format.
+	// newer is true if the link was certainly written while we emulated version 5.0 or later. That matters because only
+	// those versions run the $by_correlation_id projection.
 	newer bool
 }
 
@@ -374,7 +376,7 @@ func asLink(r *store.Record) (link writtenLink, ok bool) {
 			continue
 		}
 
-		// Users can write to index streams too, with arbitrary metadata, so the stream name alone proves nothing.
+		// Check the metadata to confirm that a projection wrote this event. Users can write to the same streams.
 		var e messages.EventRecord
 		var m struct {
 			Commit  *int64 `json:"$c"`

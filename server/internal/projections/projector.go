@@ -87,7 +87,7 @@ func (p *Projector) Committed(streams []string) {
 	if hasReset(streams) {
 		p.mu.Lock()
 		p.switchesChanged = true
-		p.indexed = -1 // make Wait block until the reset projection has caught up
+		p.indexed = -1 // nothing counts as indexed now, so Wait blocks until the rebuild is done
 		p.mu.Unlock()
 	}
 	core.Signal(p.wake)
@@ -160,8 +160,8 @@ func (p *Projector) step() (more bool, err error) {
 
 	var indexErr error
 	err = p.node.View().LendingStore().Log(p.next, at, func(r *store.Record) bool {
-		// While indexing is on hold, stop only at an event that would get links. If we also stopped at other records,
-		// such as our own links, Wait would block although all earlier events are indexed.
+		// If indexing is paused at the position limit, stop at the first later event that needs indexing. Move past
+		// records that need none. Otherwise, callers that wait for us to reach the end of the log would block.
 		held = r.Commit > limit && isIndexed(r)
 		if held {
 			at = r.Commit - 1
@@ -221,9 +221,9 @@ func (p *Projector) waitBeforeRetry() error {
 	}
 }
 
-// indexedTo publishes the progress of a committed batch: it updates each projection's statistics and wakes the callers
-// of Wait. all is true if the batch covered the log up to at. held is true if indexing is on hold after at, and
-// otherwise at is the end of the log.
+// indexedTo records that a batch is done: it updates each projection's statistics and wakes the callers of Wait. The
+// batch aimed to reach the commit position "at", and "all" says whether it did. "held" means that this position is
+// where indexing is paused, and not the end of the log.
 func (p *Projector) indexedTo(at int64, all, held bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -10,9 +10,9 @@ import (
 	"github.com/goeventstore/eventstore/server/internal/store"
 )
 
-// A reset is stored as an event in the stream $projections-NAME-resets, so that it survives restarts and elections.
-// Each reset starts a new epoch, in which the projection reindexes the whole log. Links carry their epoch in their
-// metadata, and the writer truncates an index stream before appending the first link of a new epoch.
+// Resetting a projection makes it rebuild its output from the start of the log. Each reset is stored as an event in the
+// stream $projections-NAME-resets, so that it survives restarts and elections. It also gives the projection a new
+// number, its epoch, which goes into each link. An output stream is truncated just before its first link of that epoch.
 const (
 	streamPrefix = "$projections-"
 	resetsSuffix = "-resets"
@@ -41,7 +41,8 @@ func hasReset(streams []string) bool {
 	})
 }
 
-// lastReset returns a projection's epoch as of the commit at, and the position of the reset that started the epoch.
+// lastReset finds the last time that a projection was reset, up to the given commit position. It returns the number
+// that identifies this reset (the epoch), and the reset's position in the log.
 func (p *Projector) lastReset(id id, at int64) (epoch int64, resetAt store.Position, err error) {
 	stream := streamPrefix + projections[id].name + resetsSuffix
 	head, err := p.node.Store.Head(stream, at)

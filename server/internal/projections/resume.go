@@ -2,12 +2,11 @@ package projections
 
 import "github.com/goeventstore/eventstore/server/internal/store"
 
-// resume works out where each projection continues after a restart, from the last links in the log. It does not restore
-// whether a projection was stopped, because that is not stored.
+// resume works out where each projection continues after a restart. Whether it was stopped is not stored or restored.
 //
-// A projection normally continues after the event that its own last link indexes. To keep startup fast, only the end of
-// the log is scanned, back to the newest event that any projection has indexed. A projection without a link in that
-// range continues after that event. There are three exceptions:
+// Projections write links, which point to the events that they have processed. resume scans the log backward, and each
+// projection continues after the event of its last link. To keep startup fast, the scan ends at the newest event that
+// has any link. A projection with no link so far continues from there. There are three exceptions:
 //
 //   - A projection that was stopped, and has not caught up since, continues at its stored position.
 //   - A projection that was reset may still be catching up, so the scan looks for its last link as far back as the
@@ -53,13 +52,13 @@ func (p *Projector) resume() error {
 type search struct {
 	byID [projectionsCount]struct {
 		epoch int64
-		reset store.Position // the position of the reset that started the current epoch
-		after store.Position // just past the last event that the projection indexed in this epoch; zero until found
+		reset store.Position // where in the log the projection was last told to start over
+		after store.Position // just past the last event that it linked to since that reset; zero until found
 
 		bookmark bookmark
 	}
 	newest      store.Position // just past the newest event that any projection has indexed
-	newestNewer store.Position // just past the newest event known to be indexed while emulating 5.0 or later
+	newestNewer store.Position // like newest, but counts only output written while emulating version 5.0 or later
 	needsNewer  bool
 }
 
@@ -76,8 +75,8 @@ func (s *search) visit(r *store.Record) (more bool) {
 		}
 	}
 
-	// A link always comes after its event in the log. So once the scan is past the newest indexed event, it cannot find
-	// a link to a newer event.
+	// Scan backward until we pass the newest event that we have seen a link to. A link is always written after its
+	// event, so any link further back points to an older event.
 	passed := func(p store.Position) bool { return r.Position().Before(p) }
 	needsNewerLink := s.needsNewer && !passed(s.newestNewer)
 	more = !passed(s.newest) || needsNewerLink
@@ -92,8 +91,8 @@ func (s *search) visit(r *store.Record) (more bool) {
 func (s *search) start(id id) store.Position {
 	switch own := s.byID[id]; {
 	case own.bookmark.Behind && own.bookmark.Epoch == own.epoch:
-		// An older release that ignores the stored position may have written more links since, so use the later
-		// position.
+		// Resume at the saved position, unless the projection's output shows that it got further. That happens if the
+		// database was used with an older release of this server, which does not update the saved position.
 		return laterOf(own.bookmark.position(), own.after)
 	case own.after != (store.Position{}) || own.epoch != firstEpoch:
 		return own.after

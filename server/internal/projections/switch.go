@@ -7,18 +7,18 @@ import (
 	"github.com/goeventstore/eventstore/server/internal/store"
 )
 
-// switchState holds a projection's run state and statistics. It is kept only in memory, so after a restart all
-// projections run, unless the server stops them before calling Run.
+// switchState holds whether a projection is running, and its statistics. It is kept only in memory, so a restart
+// forgets that a projection was stopped.
 type switchState struct {
 	// These fields need no lock, because only the Run goroutine uses them.
 	running bool
-	epoch   int64          // written into each link; changes when the projection is reset
+	epoch   int64          // changes each time the projection is reset, to tell new output from old
 	from    store.Position // the projection has already indexed all events before this position
 
 	// Projector.mu guards these fields.
 	enabled      bool
 	version      int64 // incremented by every request to start or stop the projection
-	shownVersion int64 // the version when the projection was last started; clients see this value
+	shownVersion int64 // the copy of version that clients see; updated only when the projection starts
 	events       int64 // how many events the projection has processed since it was last started
 	position     int64 // the commit position up to which the projection has read the log
 	startedAt    int64 // the position when the projection was last started, or -1 for the start of the log
@@ -52,8 +52,8 @@ func (p *Projector) applySwitches() error {
 	return p.applyResets()
 }
 
-// rewindTo moves the projector back to an earlier log position, so that one projection can catch up. The running
-// projections first record how far they got, so that they do not index any event twice.
+// rewindTo moves the log position that all projections share backward, so that one of them can catch up. Those that are
+// running first record how far they got. Otherwise, they would process the same events again.
 func (p *Projector) rewindTo(position store.Position) {
 	for i := range p.switches {
 		if s := &p.switches[i]; s.running {
@@ -90,7 +90,7 @@ func (p *Projector) Switch(name string, run bool) {
 			s.shownVersion = s.version
 			s.events = 0
 			s.startedAt = s.position
-			p.indexed = -1 // make Wait block until the started projection has caught up
+			p.indexed = -1 // nothing counts as indexed now, so Wait blocks until this projection catches up
 		}
 	}
 	p.mu.Unlock()
@@ -163,7 +163,8 @@ func (p *Projector) States() []State {
 	return all
 }
 
-// positionOf converts a commit position to the form that clients see, in which the start of the log is C:0/P:-1.
+// positionOf converts a commit position to the commit and prepare pair that clients see. A negative position means the
+// start of the log, which clients see as commit 0 and prepare -1.
 func positionOf(position int64) store.Position {
 	if position < 0 {
 		return store.Position{Commit: 0, Prepare: -1}

@@ -35,7 +35,7 @@ func (p *promise) compare(o *promise) int {
 		cmp.Compare(p.priority, o.priority), cmp.Compare(p.instance.String(), o.instance.String()), cmp.Compare(p.node, o.node))
 }
 
-// promise describes this node as a candidate in an election.
+// promise builds this node's agreement to join an election, with the facts by which the leader is chosen.
 func (n *node) promise() promise {
 	p := promise{
 		node:     n.id,
@@ -109,8 +109,8 @@ func (n *node) electAfterTimeout(ballot int) {
 // answerCoordinator handles an invitation to an election. The node accepts only if the election's number (ballot) is
 // higher than any it has accepted before.
 func (n *node) answerCoordinator(coordinator *node, ballot int) {
-	// Two nodes that start an election at the same moment choose the same ballot and reject each other. If each needs
-	// the other for a majority, both would wait for a timeout. So the node with the lower ID retries at once.
+	// Break a tie: if two nodes start elections with the same number, the one with the lower ID starts a new one at
+	// once. Otherwise, they would reject each other, and both might wait for a timeout without getting a majority.
 	isTie := n.coordinating == ballot && n.promised == ballot
 	if isTie && n.id < coordinator.id {
 		n.coordinate()
@@ -153,7 +153,7 @@ func (n *node) countPromises() {
 		return
 	}
 
-	// Wait briefly for more replies, because the current leader may be among them.
+	// Wait briefly for more replies. Otherwise, we might replace a healthy leader just because it answered late.
 	ballot := n.coordinating
 	n.after(promiseWait, func() {
 		if n.coordinating != ballot || n.promised != ballot {
@@ -242,7 +242,7 @@ func (n *node) stepDown() {
 	if n.leads {
 		n.exposed = 0
 	}
-	// Before 20.6, a deposed EventStoreDB leader makes even its uncommitted entries visible, so we do too.
+	// Before 20.6, an EventStoreDB leader that loses its role lets clients read even its uncommitted entries. So do we.
 	if n.leads && !n.replaced && !n.world.onlyCommitted {
 		n.exposed = len(n.log)
 		n.world.publishedUncommitted = append(n.world.publishedUncommitted, n.log[n.committed:]...)

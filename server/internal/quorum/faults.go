@@ -188,8 +188,8 @@ func (n *node) seesMajority() bool {
 
 func (w *World) isMajority(votes int) bool { return 2*votes > w.size }
 
-// checkMajority starts a grace period when the node loses contact with the majority. If contact is not restored in
-// time, a leader steps down, and a replica whose leader is down leaves its replica state.
+// checkMajority starts a grace period when the node loses contact with the majority. If contact does not return in
+// time, a leader steps down. A replica that has lost its leader goes back to waiting for one.
 func (n *node) checkMajority() {
 	if n.seesMajority() {
 		n.noMajoritySince = time.Time{}

@@ -32,7 +32,8 @@ func (n *node) sendGossip(to *node, answer bool) {
 	}
 
 	if !to.up || !n.world.connected(n, to) {
-		if m := &n.view[to.id]; m.Alive && !m.Known { // an unreachable peer that we know nothing about counts as dead
+		// The peer is unreachable. If we had only assumed it to be alive, without any news of it, mark it as dead.
+		if m := &n.view[to.id]; m.Alive && !m.Known {
 			m.Alive, m.Time = false, n.world.now
 		}
 		return

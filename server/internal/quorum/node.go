@@ -61,10 +61,10 @@ type node struct {
 	epoch           Epoch     // the latest epoch in which this node was the leader
 	leads           bool
 	resigning       bool        // true while the leader rejects new writes before it steps down
-	replaced        bool        // marks a planned handover, in which the leader publishes only committed entries
-	exposed         int         // the number of entries, committed or not, visible after the leader stepped down
+	replaced        bool        // true if the leader steps down on request; it then keeps uncommitted entries hidden
+	exposed         int         // how many log entries clients may read after step-down, even uncommitted ones
 	replicas        map[int]int // maps each subscribed replica's ID to the length of its log
-	term            uint64      // changes with each new or abandoned leader, which cancels the old term's steps
+	term            uint64      // grows when the node gains or drops a leader, so that stale timers do nothing
 	wasSlave        bool        // true if the node has reached the Slave state since it started
 }
 

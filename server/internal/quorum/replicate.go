@@ -21,7 +21,7 @@ func (w *World) Propose(id int, e *Entry) {
 // followLeader makes the node a replica of the given leader. The node keeps its existing log.
 func (n *node) followLeader(leader int) {
 	if n.leader == leader && !n.leaderGone && (n.state == Slave || n.state == Clone || n.state == ReadOnlyReplica) {
-		return // only the epoch has changed
+		return // the same leader was reelected, and this node already follows it
 	}
 
 	n.leader, n.leaderGone = leader, false
@@ -92,7 +92,8 @@ func (n *node) appendEntries(leader *node, ballot int, log []*Entry, committed i
 
 	same := commonPrefix(n.log, log)
 	if same < len(n.log) {
-		if same < n.applied { // the server has stored entries that must be discarded, so it has to restart
+		// This node's database already holds entries that the leader lacks. Only a restart can discard them.
+		if same < n.applied {
 			n.log = n.log[:same:same]
 			n.world.Kill(n.id)
 			n.world.host.Restart(n.id)
@@ -151,8 +152,8 @@ func (n *node) commit() {
 	n.sendToReplicas()
 }
 
-// caughtUp is called when a replica has received the leader's log. After short delays, it moves a newly subscribed
-// replica through CatchingUp to its final state.
+// caughtUp is called when a replica has received the leader's log. A replica that is still joining enters the
+// CatchingUp state, and after short delays becomes a follower, clone or read-only replica.
 func (n *node) caughtUp() {
 	if n.state != PreReplica {
 		return

@@ -4,7 +4,8 @@ import "time"
 
 const (
 	resignCheckInterval = 5 * time.Millisecond // how often a resigning leader checks whether its log is committed
-	// resignTimeout is how long a resigning leader waits for its log to be committed. Its writes time out before then.
+	// resignTimeout is how long a resigning leader waits for its log to be committed before it steps down anyway. By
+	// then, all pending client writes have timed out.
 	resignTimeout = 3 * time.Second
 )
 
@@ -86,8 +87,8 @@ func (n *node) declareDead(leader *node) {
 	}
 }
 
-// announce reports whether all nodes that this leader can reach follow it and know each other's states. If not, it
-// sends them gossip to speed that up, and the caller must check again later.
+// announce reports whether the cluster has settled on this leader. Every reachable node must follow it and know the
+// others' states. If not, announce sends gossip to speed that up, and the caller must check again later.
 func (n *node) announce() (known bool) {
 	w := n.world
 	known = true

@@ -27,11 +27,11 @@ type World struct {
 	random               *rand.Rand
 	size                 int // the number of voting nodes
 	nodes                []*node
-	onlyCommitted        bool // stops deposed leaders from publishing uncommitted entries
-	keepOldLeader        bool // makes followers without a majority keep waiting for their lost leader
+	onlyCommitted        bool // if true, a leader that loses its role keeps uncommitted entries hidden from clients
+	keepOldLeader        bool // if true, a follower cut off from the majority remembers its leader and waits for it
 	events               eventHeap
 	order                uint64
-	publishedUncommitted []*Entry // lists the entries that deposed leaders published uncommitted
+	publishedUncommitted []*Entry // the uncommitted entries that former leaders have let clients read
 	promoted             *node    // the node that wins elections against nodes with the same log, or nil
 	// latency returns how long a message between two nodes takes. It is linkDelay unless a test changes it.
 	latency func(from, to int) time.Duration
@@ -71,8 +71,8 @@ const EpochSize = 168
 // These timings come from recordings of a real cluster.
 const (
 	linkDelay = time.Millisecond
-	// A paused node keeps its connections open, so its peers declare it dead only after a timeout. The timeout is
-	// longer if the paused node is their leader.
+	// These timeouts say how long it takes to declare a paused replica or a paused leader dead. A paused node keeps its
+	// connections open, so its peers cannot notice sooner.
 	replicaTimeout = 1200 * time.Millisecond
 	leaderTimeout  = 10 * time.Second
 
@@ -98,8 +98,8 @@ var (
 	catchUpDelay   = delayRange{10 * time.Millisecond, 40 * time.Millisecond}
 
 	// A node in the Unknown state, such as a new node, waits this long before it starts an election.
-	joinDelay   = delayRange{300 * time.Millisecond, 900 * time.Millisecond} // if gossip shows no leader
-	rejoinDelay = delayRange{2 * time.Second, 3 * time.Second}               // if gossip shows a leader
+	joinDelay   = delayRange{300 * time.Millisecond, 900 * time.Millisecond} // the wait if the node knows of no leader
+	rejoinDelay = delayRange{2 * time.Second, 3 * time.Second}               // the wait if it has heard of a leader
 )
 
 // New returns a cluster whose nodes are all down. The seed determines all random delays and IDs.

@@ -66,7 +66,7 @@ type stagedStream struct {
 	head    head
 	records []*Record
 	entry   indexEntry // the stream's index entry for the block that is being written
-	open    bool       // entry has been started, but is not written to the index yet
+	open    bool       // true while the entry field holds data that has yet to be written to the index
 }
 
 // Tip implements Store.

@@ -23,8 +23,8 @@ type AheadWriter interface {
 	DropAhead()
 }
 
-// aheadGap is how many log positions are left free in front of a large append that is written in several commits. Other
-// writes use these positions in the meantime. If they run out, Stage returns ErrOrder.
+// aheadGap is how far beyond the end of the log a large append is placed while it is written in several commits. This
+// leaves log positions free for other writes in the meantime. If they use up the gap, they fail with ErrOrder.
 const aheadGap = 64 << 30
 
 // keyAhead is the key that marks an unfinished large append in the file. Its value is the position of the append's
@@ -140,7 +140,8 @@ func (d *Disk) removeAhead() error {
 	return nil
 }
 
-// remove deletes one batch of the unfinished append's blocks, and reports whether it must be called again.
+// remove cleans up after a large append that was written only in part. Each call deletes a limited amount of its data,
+// and reports whether another call is needed.
 func (a *ahead) remove(tx *bbolt.Tx) (more bool, err error) {
 	const blocks = 4096
 	log, streams := tx.Bucket(bucketLog), tx.Bucket(bucketStreams)

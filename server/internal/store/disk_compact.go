@@ -78,7 +78,8 @@ func (d *Disk) compact(stop <-chan struct{}) error {
 	defer old.release()
 
 	if err := syncDir(filepath.Dir(path)); err != nil {
-		// Stop accepting writes. A power failure could undo the rename and lose the events written to the new file.
+		// The directory sync failed, so a power failure could bring back the old file. Stop accepting writes, because
+		// they would be lost with the new file.
 		d.fatal = fmt.Errorf("%w: nothing can be written until the database is reopened", err)
 	}
 	return d.fatal
@@ -163,8 +164,8 @@ func (d *Disk) replace(db *guardedDB, file *diskFile, from, to string) error {
 	return nil
 }
 
-// replaceClosed swaps in the compacted file on Windows, which cannot rename open files. It closes both files, renames,
-// and reopens the database. If another server locks the file in between, this Disk becomes unusable.
+// replaceClosed replaces the database file with its compacted copy. It is for Windows, which cannot rename open files,
+// so it closes both files first. If another process locks the file before we reopen it, this Disk becomes unusable.
 func (d *Disk) replaceClosed(next *guardedDB, from, to string) error {
 	if d.db.backups.Load() > 0 {
 		return errBackup

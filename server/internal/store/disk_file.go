@@ -63,7 +63,8 @@ func (f *diskFile) missing() error {
 		return withAdvice(f.path, truncatedError{size, info.Size()})
 	}
 
-	f.size.CompareAndSwap(size, info.Size()) // if a concurrent call wins the race, the next call updates the size
+	// Remember the size for the next check, unless a concurrent check has already updated it.
+	f.size.CompareAndSwap(size, info.Size())
 	return nil
 }
 

@@ -6,23 +6,23 @@ import (
 	"go.etcd.io/bbolt"
 )
 
-// By default, bbolt writes its whole list of free pages with each commit. After a scavenge of 1 GB, that would be 2 MB
-// for each event until Compact succeeds. So commits skip a long list, and it is written when the store is closed. If
-// the process is killed before that, the next start finds the free pages by reading every page header in the file.
+// By default, bbolt writes its whole list of free pages with each commit. Scavenging 1 GB of events makes that list
+// 2 MB long until the file is compacted, and every append would rewrite it. So we put off writing a long list until
+// the store is closed. After a crash, the next start rebuilds the list by reading every page header in the file.
 
 // freeList decides whether a commit should skip writing bbolt's list of free pages, which is slow when the list is
 // long. Only the writer uses it.
 type freeList struct {
-	long    bool // the list was too long when it was last measured
-	commits int  // the number of commits since the list was last measured
+	long    bool // at the last size check, the free list was too long to write with every commit
+	commits int  // the number of commits since the free list's size was last checked
 	skipped bool // the last commit did not write the list
 }
 
 const (
 	// longFreeList is the size in bytes at which the list of free pages becomes too long to write with every commit.
 	longFreeList = 64 << 10
-	// A long free list is still written every tryLongFreeList commits, to see whether it has shrunk. A short list is
-	// measured every measureFreeList commits.
+	// These say how many commits pass between checks of the free list's size, for a long and for a short list. The size
+	// is read from the file, so even a long list has to be written for each check.
 	tryLongFreeList, measureFreeList = 4096, 32
 )
 
@@ -32,23 +32,22 @@ func (f *freeList) opened(size int64) {
 	f.long = f.skipped || size >= longFreeList
 }
 
-// skip counts a commit that is about to run, and reports whether it should skip writing the free list.
+// skip reports whether the next commit should save time by not writing the list of free pages. Call it once per commit.
 func (f *freeList) skip() bool {
 	f.commits++
 	f.skipped = f.long && f.commits < tryLongFreeList
 	return f.skipped
 }
 
-// measureNext requests that a short free list be measured right after the next commit. Call it before a commit that
-// frees many pages.
+// measureNext schedules a check of the free list's size right after the next commit. Call it before a commit that frees
+// many pages. A list that is already known to be long needs no extra check.
 func (f *freeList) measureNext() {
 	if !f.long {
 		f.commits = measureFreeList
 	}
 }
 
-// committed runs after each commit. If the commit wrote the free list and a measurement is due, it checks whether the
-// list is too long.
+// committed runs after each commit, and periodically checks whether the list of free pages has become slow to write.
 func (f *freeList) committed(d *Disk) {
 	if f.skipped || (!f.long && f.commits < measureFreeList) {
 		return

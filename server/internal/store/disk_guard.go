@@ -11,10 +11,9 @@ import (
 
 // guardedDB wraps a bbolt database so that a panic inside bbolt cannot block other callers forever.
 //
-// If the file was emptied or overwritten, bbolt's Begin panics while holding locks that Begin, Rollback, Commit and
-// Close need. So Begin runs under the mutex gate, and a panic marks the database as broken. Other calls take gate too,
-// and do not enter a broken database. A call that cannot wait for gate runs in its own goroutine. If the database
-// breaks meanwhile, that goroutine may hang, but no caller waits for it.
+// If the file was emptied or overwritten, bbolt's Begin panics and never releases its locks. Any later Begin, Rollback,
+// Commit or Close would hang. So guardedDB records the panic, and checks for it under a mutex before it calls bbolt. A
+// call that cannot afford to wait for the mutex runs in its own goroutine, so that only this goroutine can hang.
 type guardedDB struct {
 	*bbolt.DB
 	file     *os.File
@@ -28,8 +27,8 @@ type guardedDB struct {
 	cause error // the error that broke the database, or nil if it is usable
 }
 
-// begin starts a transaction, which the caller must end with endRead or commit. A write transaction may also be rolled
-// back directly, because that needs none of the locks that a panic leaves held.
+// begin starts a transaction. End it with endRead or commit, which do not hang if bbolt has panicked while holding its
+// locks. A write transaction may also call Rollback directly, which needs none of those locks.
 func (db *guardedDB) begin(writable bool) (tx *bbolt.Tx, err error) {
 	db.gate.Lock()
 	defer db.gate.Unlock()
@@ -49,8 +48,8 @@ func (db *guardedDB) begin(writable bool) (tx *bbolt.Tx, err error) {
 	return tx, err
 }
 
-// endRead ends a read transaction without waiting for the gate mutex. Waiting could deadlock: a Begin that holds the
-// mutex may wait for a commit that remaps the file, and that commit waits for this transaction.
+// endRead ends a read transaction. If db.gate is locked, it does so in the background, because waiting could deadlock.
+// The lock's holder may be waiting for a commit, and a commit that remaps the file waits for all readers to finish.
 func (db *guardedDB) endRead(tx *bbolt.Tx) {
 	if !db.gate.TryLock() {
 		go func() { _ = tx.Rollback() }()
@@ -63,11 +62,12 @@ func (db *guardedDB) endRead(tx *bbolt.Tx) {
 	}
 }
 
-// commit calls do to commit a write transaction, and returns early if the database breaks meanwhile. The caller must
-// not use tx afterward. commit does not lock gate, because readers would then have to wait for the disk.
+// commit finishes a write transaction by running the given function in a goroutine. If a bbolt panic elsewhere leaves
+// that goroutine stuck, commit returns an error instead of hanging. The caller must not use tx afterward.
 func (db *guardedDB) commit(tx *bbolt.Tx, do func(*bbolt.Tx) error) error {
 	var err error
 	done := make(chan struct{}) // closed when err is set
+	// Do not lock db.gate for the commit. Otherwise, readers would have to wait for the disk write.
 	go func() {
 		defer close(done)
 		err = catchPanics(func() error {

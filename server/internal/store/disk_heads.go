@@ -234,7 +234,8 @@ func (f *indexCursor) last(h *head) error {
 func (f *indexCursor) asOf(h *head, at int64) error {
 	h.tombstoned, h.commit = false, -1
 
-	// Invariant: the event numbered before was committed by position at, and the event numbered beyond was not.
+	// Search for the last event that existed at the given position. Event number "before" is always old enough, and
+	// event number "beyond" is always too new.
 	before, beyond := int64(-1), h.last+1
 	for before+1 < beyond {
 		number := before + (beyond-before)/2
@@ -243,7 +244,7 @@ func (f *indexCursor) asOf(h *head, at int64) error {
 		case err != nil:
 			return err
 		case !ok || e.last <= before:
-			before = number // the events between the lower bound and number were scavenged
+			before = number // a scavenge has removed this lower half of the range, so search the upper half
 			continue
 		case e.commit <= at:
 			h.commit = e.commit
@@ -252,7 +253,8 @@ func (f *indexCursor) asOf(h *head, at int64) error {
 			continue
 		}
 
-		// The entry's last event is too new, but its block may also hold events that are old enough.
+		// This index entry covers several events, and the last one was committed after the position that we want. Check
+		// whether an earlier one was committed in time.
 		last, commit, err := f.within(&e, at)
 		if err != nil {
 			return err

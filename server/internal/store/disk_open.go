@@ -112,8 +112,8 @@ func replaced(path string, opened fs.FileInfo) bool {
 	return err == nil && !os.SameFile(now, opened)
 }
 
-// checkSaved returns an error if the directory contains a copy that a server saved after its database file was removed.
-// The error names the newest copy.
+// checkSaved keeps a server from starting with an empty database while a rescue copy of its events is in dir. A running
+// server saves such a copy if its database file is deleted. The error names the newest copy.
 func checkSaved(dir string) error {
 	files, err := os.ReadDir(dir) // sorted by name
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -173,7 +173,7 @@ func createDisk(dir, path string, start int64) error {
 	switch err := os.Link(tempPath, path); {
 	case errors.Is(err, fs.ErrExist):
 		return nil // another process created the database first
-	case err != nil: // assume that the file system does not support hard links
+	case err != nil: // Link failed, probably because the file system has no hard links, so rename instead
 		if err := os.Rename(tempPath, path); err != nil {
 			return err
 		}
@@ -201,7 +201,9 @@ func openBolt(path string, size int64) (*guardedDB, *diskFile, error) {
 		FreelistType:    bbolt.FreelistMapType,
 		NoStatistics:    true,
 		InitialMmapSize: mapSize(size),
-		NoFreelistSync:  true, // otherwise, Open might write before diskFile.syncMeta has made the last commit durable
+		// Keep bbolt's Open from writing a free list. Nothing may be written until we have made sure that the previous
+		// process's last commit is on disk (see syncMeta).
+		NoFreelistSync: true,
 	}
 	db, file, err := lockAndMap(path, options)
 	if errors.Is(err, syscall.ENOMEM) { // the address space is limited, so retry with bbolt's default mapping
@@ -313,7 +315,7 @@ func (d *Disk) load() error {
 	if err := d.removeAhead(); err != nil {
 		return err
 	}
-	return d.Rollback() // initializes the writer's positions from the tip
+	return d.Rollback() // nothing to undo; this just makes the next write start at the end of the log
 }
 
 func putTip(tx *bbolt.Tx, tip Tip) error {

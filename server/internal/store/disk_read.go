@@ -9,9 +9,9 @@ import (
 	"go.etcd.io/bbolt"
 )
 
-// These constants limit how many records one read transaction fetches. The first page is small, because most readers
-// want only one event. After the second page the limit merely doubles, because a reader that stops early wastes the
-// rest of its page. A read over gRPC does so whenever its buffer is full.
+// These constants limit how much one read transaction fetches (a page). Pages start small, because most readers want
+// only one event. They grow gradually, because a reader that stops early wastes the rest of its page. For example, a
+// read over gRPC stops whenever its send buffer is full.
 const (
 	firstPage  = 8
 	secondPage = 64
@@ -28,7 +28,7 @@ type page struct {
 
 	name, typ string // the previous record's stream name and event type, reused to save allocations
 	matches   []storedRecord
-	scavenged int64 // events up to this position may have been removed by a scavenge
+	scavenged int64 // events missing up to this log position may have been scavenged, so they are not damage
 	knownLast int64 // the stream is known to reach this event number, so an index that ends earlier is damaged
 
 	// lent is true if the reader uses each record only during its callback. The page then reuses its buffers for the
@@ -126,8 +126,8 @@ func (d *Disk) explainDamage(err error) error {
 	return withAdvice(d.path, err)
 }
 
-// firstLimit returns the page size for the first transaction of a stream read. A short range of event numbers is
-// fetched all at once.
+// firstLimit returns how many events to fetch at first when reading the event numbers from first to last. A short range
+// is fetched whole. A long one starts small, because the reader may stop early.
 func firstLimit(first, last int64) int {
 	if n := last - first; n < largePage {
 		return int(n) + 1
@@ -161,15 +161,17 @@ func (d diskReader) pages(limit int, fill func(tx *bbolt.Tx, p *page) error, yie
 	}
 }
 
-// readPosition is the log position up to which a read sees records. It is chosen only after the read's first
-// transaction has begun. Otherwise, a scavenge could run in between and remove records that the read expects.
+// readPosition is the log position up to which a read sees records. It must not be older than the last scavenge, which
+// may have removed records that were visible then. So it is settled only inside the read's first transaction, whose
+// snapshot no further scavenge can change.
 type readPosition struct {
 	d     *Disk
 	at    int64
 	fixed bool
 }
 
-// get returns the position to read at. The first call raises it to the position of the last scavenge, if that is later.
+// get returns the log position up to which the read sees records. The first call moves it forward to the last scavenge
+// if needed, because older states of the log can no longer be read in full.
 func (m *readPosition) get() int64 {
 	if !m.fixed {
 		m.at = max(m.at, m.d.scavenged.Load())
@@ -178,8 +180,8 @@ func (m *readPosition) get() int64 {
 	return m.at
 }
 
-// committed returns the position at which to read the file. Staged records are not in the file, so Staged becomes the
-// end of the committed log.
+// committed returns the log position up to which to read the file. The special argument Staged asks for uncommitted
+// records too. The file has none of those, so it is read to the end of the committed log.
 func (d *Disk) committed(at int64) readPosition {
 	if at == Staged {
 		at = d.Tip().End - 1
@@ -230,7 +232,7 @@ func (d diskReader) EventsBackward(stream string, first, last, at int64, yield f
 		p.scavenged = d.scavenged.Load()
 		p.knownLast = d.knownLast(stream, m.get())
 		if next != last {
-			// An earlier page returned a later event, so the stream reaches at least this number.
+			// We have already read later events, so an index that ends before this number is damaged.
 			p.knownLast = max(p.knownLast, next)
 		}
 		return p.eventsBackward(tx, stream, first, next, m.get(), &next)
@@ -292,7 +294,8 @@ func (p *page) events(tx *bbolt.Tx, stream string, first, last, at int64, next *
 		return err
 	}
 
-	// Find the first index entry to read. Track the entry before it, so that missing entries can be detected.
+	// Find the first index entry to read. Remember where the previous entry ends, because a jump in event numbers
+	// between the two can mean that the index is damaged.
 	before := indexEntry{last: -1, commit: -1}
 	e, ok, err := f.at(first)
 	if err == nil && (!ok || e.last < first) {
@@ -343,7 +346,8 @@ func (p *page) eventsBackward(tx *bbolt.Tx, stream string, first, last, at int64
 		return err
 	}
 
-	// Track the entry after the current one, to detect gaps in the index. Its commit is -1 if there is none.
+	// Remember the index entry that we visited last, because a jump in event numbers between entries can mean damage.
+	// after.commit is -1 while there is nothing to compare with.
 	after := indexEntry{commit: -1}
 	if last <= p.knownLast {
 		after = indexEntry{first: last + 1}
@@ -406,8 +410,8 @@ func (p *page) cursorFor(tx *bbolt.Tx, stream string) (*indexCursor, error) {
 	return newIndexCursor(tx, id), nil
 }
 
-// match reads the block that the index entry e points to, and puts the stream's events numbered first to last in
-// p.matches. past is true if it stopped at a record that was committed after position at.
+// match collects in p.matches the stream's events that lie in the range [first, last], from the block that e points to.
+// It stops at a record that was committed after the log position "at", and then returns true.
 func (p *page) match(f *indexCursor, e *indexEntry, first, last, at int64) (past bool, err error) {
 	p.matches = p.matches[:0]
 	records, err := f.block(e.block)
@@ -479,7 +483,8 @@ func (p *page) log(tx *bbolt.Tx, from Position, at int64, next *Position) error 
 func (p *page) logBackward(tx *bbolt.Tx, before Position, at int64, next *Position) error {
 	c := tx.Bucket(bucketLog).Cursor()
 	if limit := (Position{Commit: at, Prepare: at}); limit.Before(before) {
-		before = Position{Commit: at, Prepare: at + 1} // includes all of commit at, since Prepare never exceeds Commit
+		// Start just past the last record that this read may see. No record has a Prepare above its Commit.
+		before = Position{Commit: at, Prepare: at + 1}
 	}
 
 	for k, v := lastUpTo(c, positionKey(before)); k != nil; k, v = c.Prev() {
@@ -498,8 +503,8 @@ func (p *page) logBackward(tx *bbolt.Tx, before Position, at int64, next *Positi
 	return nil
 }
 
-// matchLog decodes a block, and appends the records that wanted accepts to p.matches. past is true if it stopped at a
-// record that was committed after position at.
+// matchLog decodes a block of log records, filters them with the given function, and appends them to p.matches. It
+// stops at a record that was committed after the log position "at", and then returns true.
 func (p *page) matchLog(k, v []byte, wanted func(Position) bool, at int64) (past bool, err error) {
 	records, err := openBlock(k, v)
 	for len(records) > 0 && err == nil {

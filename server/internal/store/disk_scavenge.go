@@ -58,8 +58,8 @@ func (d *Disk) Scavenge(drop func(*Record) (bool, error)) (Scavenged, error) {
 	return found, nil
 }
 
-// block fills the page with the first block whose key is at or after *at, and sets *at to that key. It sets *more to
-// false instead if no such block starts by position to.
+// block loads the next block of log records into the page. It searches from *at, and updates *at to where the block
+// starts. It sets *more to false if no block is left up to the commit position "to".
 func (p *page) block(tx *bbolt.Tx, at *Position, to int64, more *bool) error {
 	k, v := tx.Bucket(bucketLog).Cursor().Seek(positionKey(*at))
 	*more = len(k) == positionSize && parsePosition(k).Commit <= to
@@ -169,8 +169,8 @@ type entryID struct {
 // keptEntry tracks which events of an index entry survive a scavenge.
 type keptEntry struct {
 	anyNumber int64 // the number of any event in the entry, used to find the entry in the index
-	changed   bool  // at least one event is removed
-	kept      bool  // at least one event survives
+	changed   bool  // true if the scavenge removes any of this index entry's events
+	kept      bool  // true if the scavenge keeps any of this index entry's events
 	last      int64
 	commit    int64
 }

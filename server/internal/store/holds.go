@@ -10,7 +10,7 @@ import (
 // goroutine may call its methods, and they take constant time.
 type Holds struct {
 	mu      sync.Mutex
-	commits linked.List // for each hold, the log's last commit position (an int64) when it was added; oldest first
+	commits linked.List // the commit positions (int64) at which the reader must pause, one per Add; oldest first
 }
 
 // Add holds back what is committed to log from now on, until release is called. Further calls of release do nothing.

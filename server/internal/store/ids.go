@@ -32,7 +32,7 @@ type IDs struct {
 	// missed is the last ID that Find did not find. That ID is usually added next, and Add can then skip the lookup.
 	missed struct {
 		id   uuid.UUID
-		hash uint32 // 0 if no miss is recorded
+		hash uint32 // the hash of id, or 0 if no ID is remembered here
 	}
 }
 
@@ -40,8 +40,8 @@ type IDs struct {
 // has a free slot.
 type bucket struct {
 	slots [7]uint64 // each is 0, or packs an ID's hash and sequence number; evicting the ID frees the slot
-	// overflow is the slot value of the last ID that did not fit into this bucket. Until that ID is evicted, lookups
-	// must also search the next bucket.
+	// overflow identifies the newest ID that went into a later bucket because this one was full. While that ID is
+	// cached, lookups must also search the next bucket. IDs are evicted oldest first, so tracking the newest is enough.
 	overflow uint64
 }
 
@@ -50,8 +50,8 @@ type idEntry struct {
 	EventRef
 }
 
-// idOverhead is how many bytes each cached ID counts toward the size limit. Its stream name counts too, at twice its
-// length.
+// idOverhead is the fixed part of a cache entry's size in bytes. An entry counts toward the cache's size limit with
+// this amount plus twice the length of its stream name.
 const idOverhead = 28
 
 // IDsLimit is the limit of a real server, 8 MiB.

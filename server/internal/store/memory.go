@@ -229,8 +229,8 @@ type list struct{ entries atomic.Pointer[entries] }
 type entries struct {
 	length atomic.Int64
 	chunks [][]*Record
-	// scavenged is the position up to which a scavenge has removed records. A read at an older position is moved up to
-	// this one, because the records that it should see may be gone.
+	// scavenged is the log position up to which a scavenge has removed records. Older states of the list can no longer
+	// be read in full, so a read that asks for one gets the state at this position.
 	scavenged int64
 }
 
@@ -295,8 +295,8 @@ func (l *list) all() (records, int64) {
 	return records{e.chunks, int(e.length.Load())}, e.scavenged
 }
 
-// upTo returns the records that were committed at or before position at. If the list has been scavenged beyond at, the
-// position of the scavenge is the limit instead.
+// upTo returns the records that were committed up to the given log position. A position before the last scavenge is
+// moved forward to it, because older states of the list can no longer be read in full.
 func (l *list) upTo(at int64) records {
 	r, scavenged := l.all()
 	at = max(at, scavenged)

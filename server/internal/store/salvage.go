@@ -113,8 +113,8 @@ func (s *salvage) findDamage() error {
 		return err
 	}
 
-	// The scan skips free pages, but only if both meta pages are intact. Otherwise, we may be looking at the commit
-	// before the last, whose free list includes the pages with the newest events.
+	// Skip free pages in the search for lost data, but only if both of bbolt's meta pages are intact. With one damaged,
+	// we may have an outdated free list, which still marks the pages of the newest events as free.
 	var free map[uint64]bool
 	if s.pages.metas == 2 {
 		free = s.pages.freePages()
@@ -211,7 +211,7 @@ func (s *salvage) copyRecovered(before []byte) error {
 		e := s.recovered[s.copied]
 		if before != nil && bytes.Compare(e.key, before) >= 0 {
 			if bytes.Equal(e.key, before) {
-				s.copied++ // skip the duplicate, because the caller copies the block with this key
+				s.copied++ // the caller has its own copy of this block, so skip the recovered one
 			}
 			return nil
 		}
@@ -284,7 +284,7 @@ func (s *salvage) copyBlock(key, value []byte) error {
 			Encoded: bytes.Clone(stored.encoded),
 		}
 		switch err := s.to.Stage(r.Commit+1, r); {
-		case errors.Is(err, ErrOrder): // the scan recovered this block from a commit that never completed
+		case errors.Is(err, ErrOrder): // skip a record that is out of order: it is left over from a failed commit
 			s.report(err)
 			continue
 		case err != nil:
@@ -324,11 +324,11 @@ func (s *salvage) readState() error {
 	return t.bucket(bucketState)
 }
 
-// writeState commits the end of the log to the new database, and records up to which position events may be missing.
+// writeState finishes the new database by storing where its log ends, and which part of the log may have gaps.
 func (s *salvage) writeState() error {
 	d := s.to
-	// If the real end of the log is unknown, leave space for the largest possible record after the last one copied.
-	// Some positions may then have no record.
+	// If the stored end of the log is lost or outdated, choose one that is safely past the last record copied. We do
+	// not know where that record ends, so assume the largest possible size. Unused positions do no harm.
 	if last := d.staged; s.tip.End < last.End {
 		const largestRecord = 64 << 20
 		s.tip = Tip{Commit: last.Commit, End: last.End + largestRecord}
@@ -373,7 +373,7 @@ func (s *salvage) findLost() error {
 		return err
 	}
 
-	// The index has only stream IDs, so look up the name of each stream that has lost events.
+	// The gaps found so far are keyed by numeric stream ID. Look up each stream's name for the report.
 	t.visit = func(e *element) error {
 		if len(e.value) != 8 || len(e.key) == 0 {
 			return nil

@@ -1,19 +1,20 @@
 package store
 
-// scavenged is a prepared scavenge of a Memory store. It holds new lists that leave out the removed records.
+// scavenged is the result of scavenging a Memory store, waiting to be applied. It holds copies of the log and of each
+// affected stream, without the removed records.
 type scavenged struct {
 	lists []replacement
 	at    int64
 }
 
-// replacement holds the new content for the part of a list that a scavenge has examined.
+// replacement pairs a list of records (the log or one stream) with the scavenged copy that will replace its content.
 type replacement struct {
 	list    *list
 	content *entries
 	first   int // the index of the first record that the scavenge has not examined
 }
 
-// listsPerStep is how many lists one call of Apply replaces, so that the writer is not delayed for long.
+// listsPerStep is how many streams one call of Apply switches to their scavenged copies. Writes wait meanwhile.
 const listsPerStep = 256
 
 // Scavenge implements Store.
@@ -109,7 +110,8 @@ func (s *scavengeScan) filterSlab(m *Memory, records, kept []*Record, drop func(
 	return kept, nil
 }
 
-// survivors builds a stream's new event list, without the removed events and pointing to the copies of moved events.
+// survivors returns a stream's events without those that the scavenge removes. Where the scavenge has copied an event
+// to new memory, the result points to the copy.
 func (s *scavengeScan) survivors(events records, at int64) *entries {
 	kept := &entries{scavenged: at}
 	for i := range events.n {

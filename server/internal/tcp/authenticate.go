@@ -59,10 +59,10 @@ func (c *session) user(f *messages.Frame) (*access.User, error) {
 	case id.authenticated != nil:
 		return id.authenticated, nil
 	case id.hasDefault && c.server.dialect.Generation >= core.Generation20:
-		// Authenticate has failed. From 20.6 on, requests without credentials are rejected until it succeeds.
+		// The client's last sign-in on this connection failed. From 20.6 on, that rules out anonymous requests too.
 		return nil, users.ErrUnauthorized
 	case id.hasDefault:
-		// Authenticate has failed. Versions up to 5.0 recheck its credentials with each request.
+		// The client's last sign-in failed. Versions up to 5.0 retry the same login and password for each request.
 		return c.verifyCredentials(&id.defaults, id.defaults.login, id.defaults.password)
 	}
 	return c.server.users.Anonymous(), nil

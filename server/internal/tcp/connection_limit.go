@@ -85,7 +85,7 @@ func (c *session) recordRequest(command messages.Command) {
 // the limit is restricted to health checks until enough other connections have closed. Only the read goroutine calls
 // it.
 func (c *session) withinConnectionLimit(command messages.Command) bool {
-	// IdentifyClient gets here only if the dialect lacks it, as 3.9.3 does. It is then rejected as an unknown command.
+	// Let IdentifyClient pass too. Only versions that do not know this command check it here, and they reject it later.
 	if !c.overLimit || command == messages.Ping || command == messages.IdentifyClient {
 		return true
 	}

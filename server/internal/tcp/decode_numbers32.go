@@ -5,7 +5,8 @@ import (
 	"github.com/goeventstore/eventstore/server/internal/core"
 )
 
-// shapes32 describes the requests that contain an event number, for server versions that limit it to 32 bits.
+// shapes32 lists the valid field types of the requests that contain an event number. It is for old server versions, in
+// which that number must fit in 32 bits.
 var shapes32 = map[messages.Command]*shape{
 	messages.WriteEvents:                  writeShape.with32(2),
 	messages.DeleteStream:                 deleteShape.with32(2),

@@ -99,7 +99,7 @@ func (c *session) handle(f *messages.Frame) error {
 		return err
 	}
 	if f.Trusted {
-		// Unlike its errors for unreadable frames, EventStoreDB sends this error with the request's ID.
+		// Reject a frame that claims to be trusted. Include the request's ID in the error, as EventStoreDB does.
 		return errProtocol{id: f.ID, text: textTrusted}
 	}
 
@@ -137,7 +137,7 @@ func (c *session) checkCredentials(f *messages.Frame) error {
 	older := c.server.dialect.Generation < core.Generation20
 	switch {
 	case older && f.HasCredentials && len(f.Password) == 0 && len(f.Body) == 0:
-		// Versions before 20.6 require at least two bytes after the login.
+		// Before 20.6, two bytes must follow the login. This frame has only one: the length of its empty password.
 		return errProtocol{text: frameText(fmt.Errorf("%w: an empty password before an empty body", messages.ErrMalformed))}
 	case older:
 		return nil
@@ -200,8 +200,8 @@ func (c *session) rejection(f *messages.Frame) *pb.NotHandled {
 	}
 }
 
-// badRequest replies with BadRequest and leaves the connection open. The last argument, which is usually empty, becomes
-// the second line of the error message.
+// badRequest tells the client that its request could not be decoded, and leaves the connection open. detail is added to
+// the error message on a line of its own, and may be empty.
 func (c *session) badRequest(f *messages.Frame, detail string) {
 	c.log.LogAttrs(context.Background(), slog.LevelDebug, "bad request", slog.String("command", f.Command.String()))
 	c.sendText(messages.BadRequest, f.ID,

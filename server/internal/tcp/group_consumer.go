@@ -112,7 +112,8 @@ func (consumer *groupConsumer) Deliver(e *groups.Event, retries int) {
 	o := consumer.session.out
 	o.mu.Lock()
 	consumer.waiting = append(consumer.waiting, delivery{*e, retries})
-	slow := len(consumer.waiting) > maxPendingFrames // happens if the client acks messages without reading them
+	// A client that never reads could make this queue grow forever, by acking event IDs that it knows from elsewhere.
+	slow := len(consumer.waiting) > maxPendingFrames
 	marked := o.markDirty(&consumer.subscription)
 	o.mu.Unlock()
 

@@ -27,7 +27,9 @@ var (
 // watchHeartbeats detects dead clients. It sends a heartbeat request to a silent client, and closes the connection if
 // nothing arrives within a second. Any received byte counts as a reply.
 func (c *session) watchHeartbeats() {
-	w := heartbeatWatch{session: c, started: time.Now(), lastReads: 1} // the read counter is 1 during the first read
+	// Start lastReads at 1, so that a client that never sends anything looks silent at the first check. The read
+	// counter becomes 1 as soon as we begin to wait for data.
+	w := heartbeatWatch{session: c, started: time.Now(), lastReads: 1}
 	w.timer = time.NewTimer(heartbeatInterval)
 	defer w.timer.Stop()
 
@@ -85,9 +87,9 @@ func (w *heartbeatWatch) sendRequest() bool {
 	return err == nil
 }
 
-// check runs the heartbeat loop of EventStoreDB 5.0 and earlier. Checks are 2 seconds apart, but only 1 second after a
-// heartbeat request. A client therefore gets a request 2 to 4 seconds after its last byte, and then every 3 seconds as
-// long as it only answers heartbeats.
+// check runs the heartbeat loop of EventStoreDB 5.0 and earlier. It checks for silence every 2 seconds, and allows 1
+// second for the answer to a heartbeat request. An idle client gets its first request 2 to 4 seconds after its last
+// byte, and then one every 3 seconds as long as it answers.
 func (w *heartbeatWatch) check() {
 	waiting := false
 	for w.next() {
@@ -108,16 +110,16 @@ func (w *heartbeatWatch) check() {
 	}
 }
 
-// checkRegularly runs the heartbeat loop of EventStoreDB 20.6 and later. Checks are always 2 seconds apart, so a client
-// that only answers heartbeats gets a request every 4 seconds.
+// checkRegularly runs the heartbeat loop of EventStoreDB 20.6 and later, which checks for silence every 2 seconds. An
+// idle client gets a heartbeat request at every second check, because its answer counts as activity at the next one.
 func (w *heartbeatWatch) checkRegularly() {
 	var written uint64 // the session's write counter at the last check
 	for w.next() {
 		reads, sent := w.reads.Load(), w.writes.Load()
 		silent := w.silent(reads)
 
-		// An active client also gets a heartbeat request if we have sent it nothing since the last check. It does not
-		// have to answer that request.
+		// Send a heartbeat request if either side has sent nothing since the last check. The client has to answer only
+		// if it was the silent one.
 		if (silent || sent == written) && !w.sendRequest() {
 			return
 		}

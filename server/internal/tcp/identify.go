@@ -30,8 +30,8 @@ func (c *session) identify(f *messages.Frame) {
 // unknownVersion reports whether the client announced an unsupported protocol version, which makes its requests fail.
 func (c *session) unknownVersion() bool { return c.version.Load() > 1 }
 
-// numbers32 reports whether this client must be sent 32-bit event numbers. That is the case if the imitated server has
-// no others. Before 22.6, it is also the case if the client announced protocol version 0 or no version at all.
+// numbers32 reports whether this client must be sent 32-bit event numbers. The oldest server versions send them to all
+// clients. Other versions before 22.6 send them to clients that announced protocol version 0 or none.
 func (c *session) numbers32() bool {
 	d := c.server.dialect
 	if d.Numbers32 {

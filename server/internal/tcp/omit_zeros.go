@@ -33,13 +33,13 @@ var replyTypes = map[messages.Command]proto.Message{
 	messages.CreatePersistentSubscriptionCompleted:     &pb.CreatePersistentSubscriptionCompleted{},
 	messages.UpdatePersistentSubscriptionCompleted:     &pb.UpdatePersistentSubscriptionCompleted{},
 	messages.DeletePersistentSubscriptionCompleted:     &pb.DeletePersistentSubscriptionCompleted{},
-	// Newer versions send ScavengeDatabaseResponse under this command, but its fields are compatible.
+	// Newer servers call this message ScavengeDatabaseResponse. Its fields are compatible, so one type decodes both.
 	messages.ScavengeDatabaseCompleted: &pb.ScavengeDatabaseCompleted{},
 	messages.NotHandled:                &pb.NotHandled{},
 }
 
-// withoutZeros returns a copy of the frames with their zero-valued fields removed, as some EventStoreDB versions send
-// them. Re-encoding finished frames keeps this work off the code path for all other versions.
+// withoutZeros returns a copy of the frames without their zero-valued fields, as some EventStoreDB versions send them.
+// It is a separate pass after encoding, so that it costs nothing when we imitate other versions.
 func withoutZeros(frames []byte) []byte {
 	out := make([]byte, 0, len(frames))
 	for len(frames) > 0 {

@@ -19,7 +19,8 @@ const (
 	maxPendingFrames = 50_000
 	// maxPendingBytesV3 protects our memory when imitating versions before 4.1, which limit only the frame count.
 	maxPendingBytesV3 = 512 << 20
-	// sendPiece is the size of the pieces in which large output is written, so that the pending count falls gradually.
+	// sendPiece is the most bytes that go into one socket write in versions after 4.1. Splitting large output lets us
+	// see how much of it is still unsent, so that a client that keeps reading is not disconnected as too slow.
 	sendPiece = 256 << 10
 )
 
@@ -170,8 +171,8 @@ func (o *output) add(frame []byte) error {
 	return nil
 }
 
-// addPending counts a new frame against the limits on queued output, and fails if they are already exceeded. As in
-// EventStoreDB, the new frame itself may have any size. The caller holds o.mu.
+// addPending adds a frame to the totals of queued output. It fails if the client has fallen too far behind. As in
+// EventStoreDB, only earlier output counts for this check, so one huge frame is allowed. The caller holds o.mu.
 func (o *output) addPending(size int) error {
 	if o.bytes+int(o.unsent.Load()) > o.maxBytes || o.frames > maxPendingFrames {
 		return errSlowReader
@@ -195,12 +196,12 @@ func (o *output) newChunk(size int) []byte {
 type batch struct {
 	urgent      []byte
 	chunks      [][]byte
-	events      []byte      // holds subscription frames, which bypass the queue; deliverLimit bounds their size
+	events      []byte      // subscription events, encoded just before the write; about deliverLimit bytes at most
 	eventsFirst bool        // true if subscription events are written before replies
 	buffers     net.Buffers // lists all data of the batch in the order in which it is written
 	rest        net.Buffers // the data that has not been written yet
-	// dirty is the number of subscriptions that were queued when the batch was taken. Subscriptions queued later must
-	// wait for the next batch, because their confirmation may not be in this batch.
+	// dirty is how many subscriptions may add events to this batch: those that were waiting when it was started. Later
+	// ones must wait for the next batch. Otherwise, an event could reach the client before "subscription confirmed".
 	dirty    int
 	endCause error
 }
@@ -337,12 +338,12 @@ func (c *session) writeInPieces(buffers net.Buffers, size int) error {
 	for _, rest := range buffers {
 		for len(rest) > 0 {
 			n := len(rest)
-			if c.server.dialect.Generation > core.Generation41 { // up to 4.1, a frame of any size is one piece
+			if c.server.dialect.Generation > core.Generation41 { // only versions after 4.1 split up large writes
 				n = min(n, sendPiece)
 			}
 
-			// Lower the count before writing. The client may read the piece and request more before Write returns, and
-			// must not be mistaken for a slow reader.
+			// Count these bytes as sent before writing them. A fast client may read them and request more before Write
+			// returns. If they still counted as unsent, we could disconnect it for having too large a backlog.
 			size -= n
 			c.out.unsent.Store(int64(size))
 			if _, err := c.conn.Write(rest[:n]); err != nil {

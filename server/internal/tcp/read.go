@@ -81,8 +81,8 @@ func (c *session) sendAllPage(f *messages.Frame, u *access.User, m *messages.All
 	return c.sendPage(b)
 }
 
-// sendPage queues the reply to a read and takes ownership of b. Like EventStoreDB, it sends the reply even if it
-// exceeds the maximum frame size. The client then sees the oversized length in the header and disconnects.
+// sendPage queues b, the encoded reply to a read. The caller must not use b afterward. To imitate EventStoreDB, it does
+// not check the maximum frame size, although an oversized reply makes the client disconnect.
 func (c *session) sendPage(b []byte) error {
 	setLength(b)
 	if len(b) > chunkSize {

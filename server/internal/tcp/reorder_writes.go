@@ -24,12 +24,13 @@ type delayedWrite struct {
 	sequence int           // numbers the delayed writes, so that a stale timer cannot release a newer write
 }
 
-// submitWrite passes a write request to the log writer, out of order where EventStoreDB could reorder it.
+// submitWrite passes a write request to the log writer. It deliberately swaps some consecutive writes, so that tests
+// see the reordering that can happen in EventStoreDB 20.6 and later.
 func (c *session) submitWrite(r *core.Request, size int, u *access.User) error {
-	// An administrator's writes need no permission lookup and keep their order. Transaction writes and commits are the
-	// exception, because EventStoreDB first looks up the transaction's stream.
+	// EventStoreDB reorders writes while they wait for a permission lookup, so keep the order of writes that need none.
+	// An administrator needs a lookup only within a transaction, to find the transaction's stream.
 	inTransaction := r.Command == messages.TransactionWrite || r.Command == messages.TransactionCommit
-	authDisabled := c.server.users.Anonymous() != nil // without authorization, EventStoreDB looks nothing up
+	authDisabled := c.server.users.Anonymous() != nil // then EventStoreDB has no permissions to look up
 	keepsOrder := c.server.dialect.Generation < core.Generation20 || authDisabled || (u.IsAdmin() && !inTransaction)
 	if keepsOrder {
 		return c.submit(r, size)

@@ -8,8 +8,8 @@ import (
 	"github.com/goeventstore/eventstore/server/internal/core"
 )
 
-// replies batches consecutive replies from the log writer to one session, since most requests in a commit come from the
-// same session. All sessions can share it, because only the log writer uses it and flushes it between sessions.
+// replies collects consecutive replies to one client, so that they can be queued together. One instance serves all
+// clients: only the log writer's goroutine uses it, and empties it before replying to a different client.
 type replies struct {
 	frames         []byte
 	requests, size int
@@ -56,7 +56,8 @@ func (c *session) denyWrite(r *core.Request) {
 	c.server.node.Release(r)
 }
 
-// appendReply appends the reply frame for a request that the log writer handles. The caller must fill in its length.
+// appendReply encodes the outcome of a write, delete or similar request as a reply frame, and appends it to b. The
+// caller must fill in the frame's length prefix.
 func (c *session) appendReply(b []byte, o *core.Origin, done *core.Outcome) []byte {
 	if done.Rejection != "" {
 		return append(messages.AppendFrameStart(b, messages.BadRequest, o.ID, nil), done.Rejection...)

@@ -56,7 +56,7 @@ type session struct {
 	// together lets requests that arrived in one TCP segment be processed in one batch.
 	submitted []*core.Request
 	delayed   delayedWrite                  // has its own lock, because a timer also uses it
-	subs      map[messages.ID]*subscription // holds the latest subscription for each correlation ID
+	subs      map[messages.ID]*subscription // the subscriptions by correlation ID; a reused ID maps to the newest
 	// replaced holds subscriptions whose correlation ID the client has reused. The client can no longer unsubscribe
 	// them, so they deliver events until the connection closes.
 	replaced []*subscription
@@ -92,7 +92,7 @@ func (c *session) start() {
 	c.server.running.Go(func() {
 		c.readLoop()
 
-		// Writes that were already received are still processed.
+		// The connection has closed. Submit the writes that we were holding back, so that they are not lost.
 		c.wakeWriter()
 		c.submitDelayed(c.delayed.sequence)
 
@@ -210,7 +210,7 @@ func (c *session) sendText(command messages.Command, id messages.ID, body string
 // send fills in the length of the frame in b and queues it for the client. The session keeps b as a scratch buffer.
 func (c *session) send(b []byte) {
 	b, err := messages.EndFrame(b, 0)
-	// Only pages of events can exceed the frame size limit, and they are sent by sendPage.
+	// This fails only if the frame is too large, which should not happen. Large replies go through sendPage instead.
 	if err != nil {
 		c.end(err)
 		return

@@ -126,7 +126,9 @@ func (sub *subscription) start() (*pb.SubscriptionConfirmation, error) {
 
 	last := info.Last
 	sub.number = info.Last + 1
-	if info.Deleted { // a deleted stream's metastream may still grow, but only with lower event numbers
+	// Deliver no events from a deleted stream. Its metadata stream counts as deleted too. That one may still get
+	// events, but their numbers are below the last event number that we report here.
+	if info.Deleted {
 		last, sub.number = messages.DeletedNumber, noNumber
 	}
 	last = sub.session.numberForClient(last)

@@ -69,7 +69,8 @@ func (c *session) transactionStart(f *messages.Frame, u *access.User) error {
 
 	r.Transaction = -1
 	if !c.server.node.Access.Allowed(u, r.Write.Stream, access.Write) {
-		if c.server.dialect.Generation >= core.Generation20 { // from 20.6 on, even a follower replies itself
+		// From 20.6 on, deny the write right here, even on a follower, instead of forwarding it to the leader.
+		if c.server.dialect.Generation >= core.Generation20 {
 			r.ID = f.ID
 			r.Command = f.Command
 			c.denyWrite(r)

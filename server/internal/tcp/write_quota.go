@@ -68,7 +68,8 @@ func (o *output) reserveQuota(size int) bool {
 	return true
 }
 
-// releaseBytes returns a request's bytes to the session's write quota before the request has been answered.
+// releaseBytes subtracts size from the memory charged to this client's pending writes, so that it may send more. It is
+// for a request whose events have been freed, but whose reply comes later.
 func (o *output) releaseBytes(size int) {
 	o.mu.Lock()
 	o.quota.bytes -= size
@@ -81,8 +82,8 @@ func (o *output) releaseBytes(size int) {
 	}
 }
 
-// sendReplies queues replies for the client and returns their requests to the session's write quota. It is usually
-// called on the log writer's goroutine.
+// sendReplies queues replies for the client. The answered requests no longer count toward its limit on pending writes.
+// It is usually called on the log writer's goroutine.
 func (o *output) sendReplies(frames []byte, requests, size int) error {
 	o.mu.Lock()
 	err := o.add(frames)

@@ -14,7 +14,7 @@ import (
 	"github.com/goeventstore/eventstore/server/internal/store"
 )
 
-// These streams and event types store the user accounts, along with each user's own $user-LOGIN stream.
+// These are the streams and event types that store user accounts. Each user also has a stream named $user-LOGIN.
 const (
 	usersStream         = "$users"
 	notificationsStream = "$users-password-notifications"

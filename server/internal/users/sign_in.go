@@ -91,7 +91,7 @@ func hashOf(password string, salt []byte) (string, error) {
 
 // account is a cache entry for one version of a user. It also remembers the results of password checks.
 type account struct {
-	number int64 // the number of the event that this version was read from
+	number int64 // each change to a user is stored as an event; this is the number of the one cached here
 	data   storedUser
 	user   *access.User
 

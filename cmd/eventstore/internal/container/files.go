@@ -11,7 +11,7 @@ import (
 	"strings"
 )
 
-// dataDirs lists the data directories of the vendor's images, newest first. Our Dockerfile creates both.
+// dataDirs lists where the official KurrentDB and older EventStoreDB images keep data. Our Dockerfile creates both.
 var dataDirs = []string{"var/lib/kurrentdb", "var/lib/eventstore"}
 
 // addStorage adds the --db flag, which selects the data directory. A real server stores events on disk unless MEM_DB is
@@ -67,7 +67,7 @@ func (t *translation) useVolume() bool {
 
 func (t *translation) useDir(dir string) { t.add("--db", filepath.Join(t.RootPath, dir)) }
 
-// These file names reveal whether a data directory was used by this server or by a real server.
+// A data directory contains ownLog if our server has used it, and realLog if the official KurrentDB server has.
 const (
 	ownLog  = "eventstore.db"
 	realLog = "writer.chk"

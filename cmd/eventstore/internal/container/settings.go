@@ -2,20 +2,20 @@ package container
 
 import "strings"
 
-// An effect says what the image does with a setting.
+// An effect says how our Docker image treats a setting that is meant for the official KurrentDB server.
 type effect int
 
 const (
 	supported        effect = iota
-	ignored                 // the setting changes nothing that a test can rely on
-	rejected                // the server does not start, unless the setting has an accepted value
-	rejectedIfSecure        // ignored with INSECURE=true, as on a real server, and otherwise rejected
+	ignored                 // we start anyway, because the setting makes no difference to an application's tests
+	rejected                // we refuse to start, except with the values that the table allows for the setting
+	rejectedIfSecure        // we refuse to start, but with INSECURE=true we ignore the setting, as KurrentDB does
 )
 
-// A row lists settings that the image treats the same way.
+// A row lists KurrentDB settings that we treat the same way.
 type row struct {
 	effect   effect
-	names    string // variable names without their prefix; SECTION__* matches the rest of a section
+	names    string // environment variables without KURRENTDB_ or EVENTSTORE_; a trailing * is a wildcard
 	accepted string // values that are allowed because they ask for what this server does anyway
 	advice   string
 }
@@ -53,7 +53,7 @@ var table = []row{
 	// Settings for the web UI and HTTP caching.
 	{effect: ignored, names: `DISABLE_ADMIN_UI ADMIN_ON_EXT DISABLE_HTTP_CACHING EXT_HTTP_PREFIXES ADD_INTERFACE_PREFIXES`},
 	{effect: rejected, names: `CONNECTORS__ENABLED SCHEMA_REGISTRY__ENABLED`, accepted: "false", advice: noFeature},
-	// Settings for features that this server lacks. They can be ignored, because calls to those features fail.
+	// These only tune features that we lack. Ignoring them hides nothing, because using such a feature fails anyway.
 	{effect: ignored, names: `PROJECTION_THREADS PROJECTIONS_QUERY_EXPIRY FAULT_OUT_OF_ORDER_PROJECTIONS PROJECTION_COMPILATION_TIMEOUT
 		PROJECTION_EXECUTION_TIMEOUT MAX_PROJECTION_STATE_SIZE MAX_PARTITION_STATE_CACHE_SIZE CONNECTORS__* AUTO_SCAVENGE__* LICENSING__*`},
 

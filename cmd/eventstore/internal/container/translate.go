@@ -38,7 +38,7 @@ type translation struct {
 	*Input
 	Result
 	settings map[string]setting // the real server's settings that the user gave, by normalized name
-	serve    map[string]string  // the values of the serve command's own flags in Defaults and Args
+	serve    map[string]string  // the flags of our own "serve" command in Defaults and Args, with their values
 	dialect  server.Dialect
 	problems []error
 }
@@ -64,8 +64,8 @@ func Translate(in *Input) (Result, error) {
 	return t.Result, nil
 }
 
-// splitArgs separates the arguments of the serve command from the vendor's settings. It returns the arguments to pass
-// on unchanged, and whether the container has any vendor settings.
+// splitArgs picks out the command-line arguments that are meant for our "serve" command, and returns them as own.
+// vendor reports whether the user also gave settings meant for the official KurrentDB image, which need translating.
 func (t *translation) splitArgs() (own []string, vendor bool) {
 	for _, f := range readFlags(t.Defaults) {
 		t.serve[f.name] = f.value
@@ -92,8 +92,9 @@ func (t *translation) splitArgs() (own []string, vendor bool) {
 		}
 	}
 
-	// Flags that both programs have, such as --db, do not count as vendor settings by themselves. The exception is
-	// --insecure without any serve-only flag, because only the vendor's image has ever needed --insecure.
+	// Decide whether the arguments were written for the official KurrentDB image or for ours. Most flags that both
+	// accept, such as --db, tell us nothing. But users of our image have never needed --insecure. So it points to the
+	// official image, unless it comes with a flag that only we have.
 	vendorInsecure := insecure && len(own) == 0
 	if !vendor && !vendorInsecure {
 		return t.Args, false
@@ -104,7 +105,7 @@ func (t *translation) splitArgs() (own []string, vendor bool) {
 	return own, true
 }
 
-// translate converts the vendor's settings into flags of the serve command.
+// translate converts settings meant for the official KurrentDB image into flags of our "serve" command.
 func (t *translation) translate() {
 	names := server.DialectNames()
 	name := cmp.Or(t.serve["--dialect"], names[len(names)-1])
@@ -202,7 +203,7 @@ func (t *translation) addAddresses() {
 	}
 
 	address := func(flag, names string) string {
-		host, port, _ := net.SplitHostPort(t.serve[flag]) // serve checks its flags
+		host, port, _ := net.SplitHostPort(t.serve[flag]) // the server reports a bad address when it starts
 		if n, ok := t.number(names, 0, math.MaxUint16); ok {
 			port = strconv.Itoa(n)
 		}
@@ -266,8 +267,8 @@ func (t *translation) addFeatures(dev bool) {
 	}
 }
 
-// addAppendLimits adds the flags that limit the size of an append. The server checks their maximums, which vary by
-// dialect.
+// addAppendLimits adds the flags that limit the size of an append. We leave it to the server to reject a value that is
+// too high, because that depends on its dialect (the version that it emulates).
 func (t *translation) addAppendLimits() {
 	if size, ok := t.number("MAX_APPEND_SIZE", 1, math.MaxInt32); ok {
 		t.add("--max-append-size", size)

@@ -22,7 +22,7 @@ const DefaultStalledAfter = time.Minute
 const (
 	checkTimeout = 15 * time.Second // a check stops after this long and reports what it has found
 	scanTimeout  = time.Second      // the time allowed for counting one consumer's waiting events
-	scanBudget   = 6 * time.Second  // once a check has run this long, each count reads only one page
+	scanBudget   = 6 * time.Second  // after this long, we save time by reading only one page of each backlog
 	maxRequests  = 32               // limits the concurrent requests of a check
 )
 
@@ -138,8 +138,8 @@ func (k *check) run(ctx context.Context) {
 	k.checkListeners(ctx, projections)
 }
 
-// checkWithoutLeader checks the nodes through any reachable node, for when we cannot connect to the leader's HTTP API.
-// It returns false if the cluster has no leader, in which case streams cannot be read either.
+// checkWithoutLeader is the fallback for when we cannot reach the leader's HTTP API. It asks any reachable node for the
+// cluster's status. It returns false if there is no leader at all, which means that streams cannot be read either.
 func (k *check) checkWithoutLeader(ctx context.Context, cause error) bool {
 	var node *admin.Admin
 	if k.AnyNode != nil {
@@ -185,10 +185,10 @@ func (k *check) markUnchecked(parts string, err error) {
 	}
 }
 
-// addUnknown adds a note to the report that a value of an item, such as "The lag", could not be determined. Items that
-// lack the same value for the same reason are listed in one note.
+// addUnknown adds a line to the report, such as "The lag of X is unknown: timeout", where what is "The lag" and item is
+// X. Lines that differ only in the item are merged.
 func (k *check) addUnknown(what string, item *Item, err error) {
-	// Strip the stream name from the error. Otherwise, each item would get a note of its own.
+	// Unwrap the error to drop the stream name, so that equal errors can be merged into one line of the report.
 	for op := (*eventstore.OpError)(nil); errors.As(err, &op); {
 		err = op.Err
 	}
@@ -244,7 +244,7 @@ func (k *check) count(ctx context.Context, q backlog.Query) (backlog.Backlog, er
 	return backlog.Count(ctx, k.Client, q)
 }
 
-// addBacklog adds waiting events to the lag of an item.
+// addBacklog adds the unprocessed events that b has counted to this consumer's lag.
 func (i *Item) addBacklog(b *backlog.Backlog) {
 	if i.Lag == nil {
 		i.Lag = new(int64)

@@ -22,8 +22,8 @@ const (
 // stuck is the Failure.Kind of an event that blocks a listener, because the handler fails or hangs on it.
 const stuck = "stuck"
 
-// heldInPartition is part of the name of the stream that lists a partition's held events. The full name is the
-// listener's stream of skipped events, then this string, then the partition number.
+// heldInPartition comes before the partition number in the name of a stream that lists postponed events. The name
+// begins with that of the listener's stream of skipped events.
 const heldInPartition = "/held/partition-"
 
 // Failure is an event that a listener has not handled, or an error of the listener that is not about an event.
@@ -42,8 +42,8 @@ func (r *ListenerReport) addFailure(kind string, e *FailedEvent, err string) {
 	r.addCause(kind, e, err)
 }
 
-// checkFailures adds a listener's current error and its held, skipped and parked events to the report. It reads these
-// events from the failure stream on every check, so that they leave the report as soon as they are handled.
+// checkFailures adds a listener's current error to the report, along with the events that it has failed to handle. It
+// rereads the list of those events every time, so that an event is no longer shown once it has been handled.
 func (k *check) checkFailures(ctx context.Context, r *ListenerReport, d *checkpoints.Listener) (found finding) {
 	if d.Stuck != "" {
 		r.addFailure(stuck, &FailedEvent{Name: d.Stuck}, d.Error)
@@ -91,7 +91,7 @@ func (k *check) checkFailures(ctx context.Context, r *ListenerReport, d *checkpo
 	return found
 }
 
-// failuresOf iterates over the records of the events that a listener has held, skipped or parked.
+// failuresOf iterates over the events that a listener failed to handle, and therefore postponed or gave up on.
 func (k *check) failuresOf(ctx context.Context, d *checkpoints.Listener) iter.Seq2[listener.Failure, error] {
 	options := eventstore.Options(k.CallOptions...)
 	ofPolicy := listener.Failures(ctx, k.Client, d.Failures, options)
@@ -107,8 +107,8 @@ func (k *check) failuresOf(ctx context.Context, d *checkpoints.Listener) iter.Se
 			}
 		}
 
-		// A listener that now parks events may still hold keys from a deployment with another policy. Held keys are
-		// listed in a separate stream, which we omit if the user may not read it.
+		// Also list the events that the listener has postponed. They are in a second stream, and may be left over from
+		// an earlier configuration. Omit them if the user may not read that stream.
 		for f, err := range listener.Failures(ctx, k.Client, skipped, options) {
 			if errors.Is(err, eventstore.ErrAccessDenied) {
 				return

@@ -106,7 +106,8 @@ func groupSample(g *admin.Group) sample {
 
 	s.deliveries = g.Processed
 	s.perCheckpoint = math.MaxInt64
-	if c := &g.Settings; g.Filter == "" { // with a filter, the checkpoint moves even if no consumer works
+	// Count a moving checkpoint as progress only without a filter. The server moves it past filtered-out events itself.
+	if c := &g.Settings; g.Filter == "" {
 		s.counters["checkpoint"] = counterOf(g.Checkpoint)
 		switch {
 		case c.CheckpointAfter > 0 && c.CheckpointAfter < watchTime:
@@ -123,8 +124,8 @@ func groupSample(g *admin.Group) sample {
 	return s
 }
 
-// checkpointTime returns when a group last stored its checkpoint, as evidence of progress. It returns zero if that time
-// is unknown, or if the group has a filter, which lets the checkpoint move without any consumer.
+// checkpointTime returns when a group last stored its checkpoint, as evidence of progress, or zero if unknown. With a
+// filter it is always zero, because the server itself moves the checkpoint past filtered-out events.
 func (k *check) checkpointTime(ctx context.Context, g *admin.Group) time.Time {
 	if k.Client == nil || g.Filter != "" {
 		return time.Time{}
@@ -132,7 +133,7 @@ func (k *check) checkpointTime(ctx context.Context, g *admin.Group) time.Time {
 
 	e, err := k.Client.ReadEvent(ctx, groupconfig.CheckpointStream(g.Stream, g.Name), eventstore.End, k.readOptions()...)
 	if err != nil {
-		return time.Time{} // the caller watches the group for progress instead
+		return time.Time{} // not fatal: the caller has other ways to detect progress
 	}
 	return e.Original().Created
 }

@@ -18,19 +18,19 @@ import (
 )
 
 var (
-	// patchStream matches the streams in which a patch saves its progress.
+	// patchStream matches the checkpoint streams of Listener.RunPatch, a one-off job that reprocesses old events.
 	patchStream = regexp.MustCompile(`./patch(-until)?/.`)
-	// generationStream matches the checkpoint stream of one generation of a feed. The submatch is the feed's own
-	// stream, which stores the lease for all its generations.
+	// generationStream matches "name/3", the checkpoint stream for generation 3 of a feed (one build of a search
+	// index). The submatch is "name", the stream with the lease that all generations of that feed share.
 	generationStream = regexp.MustCompile(`(?s)^(.+)/\d+$`)
 )
 
-// storedListener is the latest checkpoint or status report that a listener has written to the server.
+// storedListener is the last known state of a listener, as read from the server.
 type storedListener struct {
 	checkpoints.Record
 
 	stream    string
-	written   time.Time // when the record was written; a generation of a feed uses the time of the feed's lease
+	written   time.Time // when the record was written; for a generation of a feed, when the feed's lease was
 	usesLease bool      // the listener acquires a lease when it runs
 	feed      string    // for a generation of a feed, the stream that stores the feed's lease
 }
@@ -48,7 +48,7 @@ func (l *storedListener) isReport() bool {
 func (l *storedListener) isStopped() bool {
 	d := l.Listener
 	switch {
-	// A report has no lease that could expire, so we cannot detect a killed instance here.
+	// A status report has no expiry, so we only know that the listener has stopped if the report says so.
 	case l.isReport():
 		return d.State == checkpoints.Exited || d.State == checkpoints.Failed
 	case d != nil && d.Stuck != "" && d.State != checkpoints.Failed && time.Since(l.written) < standbyGrace:
@@ -57,15 +57,15 @@ func (l *storedListener) isStopped() bool {
 	return l.usesLease && !l.hasValidLease()
 }
 
-// standbyGrace is how long a stuck listener may leave its lease free before we call it stopped. It releases the lease
-// on purpose, so that a standby can try the event.
+// standbyGrace is how long we wait before we call a failing listener stopped. A listener that keeps failing on an event
+// releases its lease on purpose, to let another instance try. Until that one takes over, it only looks stopped.
 const standbyGrace = 30 * time.Second
 
 // maxReportDelay is the longest that a healthy, caught-up listener may take to report new progress.
 const maxReportDelay = checkpoints.CalmReportInterval + 2*watchTime
 
-// isReplacedBy reports whether other is a more recent record of the same listener. A listener can have both a status
-// report and a checkpoint, and we want to list it only once.
+// isReplacedBy reports whether other is newer information about the same listener. A listener can write to two streams,
+// one for its checkpoint and one for its status, but we want to list it only once.
 func (l *storedListener) isReplacedBy(other storedListener) bool { //nolint:gocritic // for slices.ContainsFunc
 	if l.isReport() == other.isReport() || l.Listener == nil || other.Listener == nil {
 		return false
@@ -108,8 +108,8 @@ func (k *check) checkListeners(ctx context.Context, projections []admin.Projecti
 	})
 }
 
-// load reads a listener's latest record into l. If the stream has no record, l.written stays zero. A failed read, or a
-// missing listener that the user asked for, is added to the report.
+// load reads a listener's last known state into l, and leaves l.written zero if there is none. Instead of returning
+// errors, it adds them to the health report. Finding nothing is an error only if the user named this listener.
 func (k *check) load(ctx context.Context, l *storedListener) {
 	item := Item{Kind: Listener, Name: l.stream, CheckpointStream: l.stream}
 	switch err := k.read(ctx, l); {
@@ -126,14 +126,14 @@ func (k *check) load(ctx context.Context, l *storedListener) {
 	}
 }
 
-// read reloads l from its stream. If that fails, l is unchanged.
+// read fills l with the latest state stored in the stream l.stream. If that fails, l is unchanged.
 func (k *check) read(ctx context.Context, l *storedListener) error {
 	own, err := k.readStream(ctx, l.stream)
 	if err != nil {
 		return err
 	}
 
-	// A generation of a feed has no lease of its own, so use the lease in the feed's stream.
+	// A stream such as "name/3" may hold only the checkpoint for one generation of a feed. Get its lease from "name".
 	if m := generationStream.FindStringSubmatch(l.stream); m != nil && !own.written.IsZero() && !own.usesLease {
 		feed, err := k.readStream(ctx, m[1])
 		if err != nil {
@@ -153,7 +153,7 @@ func (k *check) read(ctx context.Context, l *storedListener) error {
 	return nil
 }
 
-// readStream returns the latest listener record in a stream. Its written time is zero if there is no listener to show.
+// readStream returns the state that a listener last saved in a stream. If we should not list it, written is zero.
 func (k *check) readStream(ctx context.Context, stream string) (storedListener, error) {
 	l := storedListener{stream: stream}
 	page, err := k.Client.ReadPage(ctx, stream, eventstore.End, checkpoints.Kept, k.readOptions(eventstore.Backward())...)
@@ -173,7 +173,7 @@ func (k *check) readStream(ctx context.Context, stream string) (storedListener, 
 	}
 
 	if l.Checkpoint != nil && !l.isReport() {
-		state, notState := checkpoints.Decode(*l.Checkpoint) // fails for the membership record of an instance
+		state, notState := checkpoints.Decode(*l.Checkpoint) // fails if the record only announces an instance
 		switch {
 		case notState == nil && !state.IsPartitioned():
 		// The user named a partitioned listener. These always write a status report, so read that instead.
@@ -207,7 +207,7 @@ func (k *check) checkListener(ctx context.Context, first storedListener) Listene
 
 	k.withSlot(func() { s = k.listenerSample(ctx, l) })
 
-	// If the listener has only just stopped, give a standby time to acquire the lease and report, then look again.
+	// The listener may be in the middle of a failover. Give another instance time to take over, then look again.
 	handover := min(2*watchTime, k.stalledAfter())
 	left := min(handover-time.Since(l.written), handover)
 	if l.isStopped() && s.mayHaveBacklog() && left > 0 && pause.For(ctx, left) == nil {
@@ -233,7 +233,7 @@ func (k *check) checkListener(ctx context.Context, first storedListener) Listene
 	}
 	r.describe(l)
 
-	// Our count includes events that the listener's Pick function would skip, so do not show it as the lag.
+	// Hide the lag if the listener filters events with a Pick function. We would also count the events that it ignores.
 	if d := l.Listener; d != nil && d.Picks && r.mayHaveBacklog() {
 		r.Lag = nil
 		r.LagIsLowerBound = false
@@ -259,13 +259,13 @@ func (k *check) listenerSample(ctx context.Context, l *storedListener) sample {
 
 	isRunning := l.isReport() || l.hasValidLease()
 	isCaughtUp := d.State == checkpoints.CaughtUp && isRunning && l.feed == ""
-	// A listener that writes status reports sends one at once when it lags or has a problem, but reports its progress
-	// only periodically. So trust a recent healthy report.
+	// Trust a recent status report that shows no problem, even if its position is old. If the listener had fallen
+	// behind since then, it would have sent a new report at once.
 	isRecentlyHealthy := l.isReport() && d.Problem == "" && time.Since(l.written) < maxReportDelay
-	// Only the listener knows which events its Pick function selects, so trust the state it wrote with a valid lease.
+	// We cannot count the lag of a listener that filters with a Pick function. Take its word while its lease is valid.
 	isConfirmedByLease := d.Picks && l.hasValidLease()
 	switch {
-	case d.State == checkpoints.Starting && l.Checkpoint == nil: // may be a feed, whose generations hold checkpoints
+	case d.State == checkpoints.Starting && l.Checkpoint == nil: // lag unknown: the checkpoint may be elsewhere
 		return s
 	case isConfirmedByLease && isCaughtUp, isRecentlyHealthy && isCaughtUp:
 		s.Lag = new(int64)
@@ -277,8 +277,8 @@ func (k *check) listenerSample(ctx context.Context, l *storedListener) sample {
 	q := d.Waiting(l.Position())
 	b, err := k.count(ctx, q)
 	if err == nil && b.Events == 0 && b.IsLowerBound && l.isReport() {
-		// An idle listener does not report that it has passed filtered-out events, so its real backlog can be far
-		// beyond its reported position. Search again from the end.
+		// We ran out of time before finding a waiting event, so search backward from the end. An idle listener does not
+		// update its reported position, so a long run of filtered-out events may lie between it and any new event.
 		q.Backward = true
 		b, err = k.count(ctx, q)
 		if b.Events == 0 {
@@ -290,9 +290,10 @@ func (k *check) listenerSample(ctx context.Context, l *storedListener) sample {
 	switch {
 	case err != nil:
 		k.addUnknown("The lag", &s.Item, err)
-	case mayBeSkipped && time.Since(b.Oldest) < maxReportDelay: // Pick may have skipped them; the next report will tell
+	// The listener may have just filtered these events out. Assume no lag until its next status report is due.
+	case mayBeSkipped && time.Since(b.Oldest) < maxReportDelay:
 		s.Lag = new(int64)
-	// Older releases never report progress past skipped events, even when healthy, so the lag stays unknown.
+	// Leave the lag unknown. Older releases do not report events that they filter out, so these may only seem to wait.
 	case mayBeSkipped && !d.ReportsLeftOut:
 	default:
 		s.addBacklog(&b)

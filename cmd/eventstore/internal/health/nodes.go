@@ -19,8 +19,8 @@ import (
 // server of that age never answers.
 const gossipTimeout = time.Second
 
-// checkNodes adds the cluster's nodes to the report. It gets the list from the node behind a, or from another node if
-// there is no answer. It returns false only if the list shows that the cluster has no leader.
+// checkNodes adds the cluster's nodes to the report. It asks the given admin client for the list, and tries another
+// node if there is no answer. It returns false only if the list shows that the cluster has no leader.
 func (k *check) checkNodes(ctx context.Context, a *admin.Admin) bool {
 	_, addr, _ := strings.Cut(a.URL(), "://")
 	members, err := k.members(ctx, a)
@@ -69,7 +69,7 @@ func (k *check) membersOfAnother(ctx context.Context, unresponsive *admin.Admin)
 	if err != nil || other.URL() == unresponsive.URL() {
 		return nil
 	}
-	members, _ := k.members(ctx, other) // the caller reports the first failure
+	members, _ := k.members(ctx, other) // if this node fails too, the caller reports the first node's error
 	return members
 }
 
@@ -90,7 +90,7 @@ func (k *check) members(ctx context.Context, a *admin.Admin) ([]admin.Member, er
 		return gossip.Members, err
 	}
 
-	// This may be an old standalone server. Remember a timeout, so that not every check has to wait for it.
+	// An old standalone server never answers gossip requests. If one timed out recently, do not wait for another.
 	if time.Since(k.noGossip) < sampleTTL {
 		return nil, nil
 	}

@@ -105,8 +105,8 @@ func (r *ListenerReport) describe(l *storedListener) {
 	}
 }
 
-// state returns the listener's state for display. It derives "stopped", "stuck" and "working", which listeners do not
-// record themselves.
+// state returns one word for what the listener is doing, to show to the user. It is usually the state that the listener
+// has recorded. We infer "stopped", "stuck" and "working" ourselves. verdict is the health check's result.
 func (l *storedListener) state(verdict string) string {
 	d := l.Listener
 	switch {

@@ -25,9 +25,9 @@ type sample struct {
 	counters   map[string]int64 // if any of these is higher than in the previous sample, the consumer made progress
 	progressed time.Time        // when the consumer last made progress according to the server, or zero
 
-	// deliveries is how many messages a group has delivered, including retries, and perCheckpoint is how many it may
-	// complete before its checkpoint moves. While no counter moves, fewer than perCheckpoint new deliveries may be
-	// progress. Once there are twice that many, we treat them as retries.
+	// deliveries counts the messages that a group has sent, including retries. Its checkpoint should move at least
+	// every perCheckpoint messages. So fewer deliveries than that may be real progress, even if no counter moves. We
+	// treat twice as many with no movement as retries. In between, we draw no new conclusion.
 	deliveries, perCheckpoint int64
 }
 
@@ -38,7 +38,7 @@ const (
 	keepsUp   pace = iota // no event is known to have waited for StalledAfter or longer
 	catchesUp             // events have waited too long, but the consumer is making progress
 	stalls                // events have waited too long, and the consumer is making no progress
-	isUnclear             // we saw no progress, but cannot tell whether events have waited too long
+	isUnclear             // we saw no progress, but cannot tell whether its backlog is too old
 )
 
 // history remembers the latest sample of each consumer, so that the next sample can reveal progress.
@@ -55,10 +55,10 @@ type consumerKey struct {
 type progressState struct {
 	counters    map[string]int64
 	deliveries  int64
-	baseline    int64     // the delivery count when a progress counter last grew
+	baseline    int64     // the value of deliveries when we last saw the consumer make progress
 	first, last time.Time // when the first and the latest sample were taken
 	progressed  time.Time // when the consumer last made progress; zero if unknown
-	delivered   time.Time // when we last saw deliveries that may be progress rather than retries
+	delivered   time.Time // when we last saw deliveries that may be progress; reset if they prove to be retries
 }
 
 func (h *history) evictExpired() {
@@ -109,8 +109,8 @@ func (h *history) add(s *sample) progressState {
 	return t
 }
 
-// watch determines whether a consumer is keeping up, catching up or stalled. If s and the earlier checks are not enough
-// to decide, it waits and takes a new sample, at most twice. refresh must update s and report whether it succeeded.
+// watch determines whether a consumer is keeping up, catching up or stalled. If the sample s does not tell, it waits
+// and measures again, at most twice. To measure, it calls refresh, which must update s and report success.
 func (k *check) watch(ctx context.Context, s *sample, refresh func() bool) pace {
 	limit := k.stalledAfter()
 	for wait := time.Second; ; wait = watchTime {
@@ -141,7 +141,7 @@ func (k *check) watch(ctx context.Context, s *sample, refresh func() bool) pace 
 	}
 }
 
-// setPace sets a running consumer's verdict from its pace. advice is shown only if the consumer is stalled.
+// setPace sets a running consumer's health from how well it keeps up. advice is shown only if it is stalled.
 func (i *Item) setPace(p pace, advice string) {
 	switch p {
 	case keepsUp:
@@ -165,7 +165,8 @@ func (i *Item) setBehind(advice string) {
 // counterOf converts a checkpoint to a number that increases as the checkpoint advances.
 func counterOf(c eventstore.Checkpoint) int64 {
 	if p, ok := c.Position(); ok {
-		return p.Commit + p.Prepare // only Prepare grows inside a transaction
+		// Add both parts. The events of one transaction share the same Commit, and differ only in Prepare.
+		return p.Commit + p.Prepare
 	}
 	if n, ok := c.Number(); ok {
 		return n

@@ -32,8 +32,9 @@ func (k *check) listProjections(ctx context.Context, a *admin.Admin) (_ []admin.
 	return slices.DeleteFunc(list, func(p admin.Projection) bool { return p.Mode == "Transient" }), true
 }
 
-// checkSources flags consumers whose stream, such as $ce-order, stays empty because the system projection that writes
-// it has never run. Otherwise, their lag of 0 would look healthy. Call it after all items are in the report.
+// checkSources flags consumers that wait on the stream of a system projection that has never run. For example,
+// $ce-order stays empty until the server's category projection has run, so a lag of 0 there only looks healthy. Call it
+// after all other checks.
 func (k *check) checkSources() {
 	inUse := map[string]bool{}
 	for i := range k.report.Items {
@@ -112,9 +113,9 @@ func (k *check) projectionSample(ctx context.Context, p *admin.Projection) sampl
 		s.Stream = sources[0].Stream
 	}
 
-	// A projection's position does not advance past events that it has no handler for, so those would look like lag. On
-	// $all, the position lists the handled types, and we count only those. On other streams, only the progress
-	// percentage shows that the projection has caught up.
+	// Except on $all, trust a projection that says that it is 100% done. Its position does not move past events that it
+	// ignores, so counting from there would show a false lag. On $all we can count correctly, because the server tells
+	// us which event types the projection handles.
 	isDone := p.Running() && p.Progress >= 100 && p.Buffered == 0
 	if s.Stream != eventstore.AllStreams {
 		s.counters["permille"] = int64(p.Progress * 10)
@@ -160,7 +161,8 @@ func sourcesOf(position string) ([]backlog.Query, error) {
 	var names []string
 	for _, part := range parts {
 		i := strings.LastIndex(part, ": ")
-		if i <= 0 || strings.HasPrefix(part, "Phase: ") || strings.HasPrefix(part, "(") { // later phases read no events
+		// "Phase: " or "(" means that the projection is past the stage of reading events, so there is no lag to count.
+		if i <= 0 || strings.HasPrefix(part, "Phase: ") || strings.HasPrefix(part, "(") {
 			return nil, unknown
 		}
 		number, err := strconv.ParseInt(part[i+2:], 10, 64)
@@ -178,7 +180,8 @@ func sourcesOf(position string) ([]backlog.Query, error) {
 	if len(names) > 0 {
 		q.Where = eventstore.EventTypePrefix(names...)
 	}
-	q.Keep = func(e *eventstore.Event) bool { // from 20.6 on, projections skip invalid JSON, so we do not count it
+	// Do not count events with invalid JSON as lag. From version 20.6 on, projections skip them.
+	q.Keep = func(e *eventstore.Event) bool {
 		hasHandler := len(names) == 0 || slices.Contains(names, e.Type)
 		if index.IsLeftOut(e.Stream, e.Type) || !hasHandler {
 			return false

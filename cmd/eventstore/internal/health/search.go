@@ -68,7 +68,7 @@ func (k *check) findListeners(ctx context.Context, projections []admin.Projectio
 	return slices.Collect(maps.Keys(s.streams)), err == nil
 }
 
-// planSearch queues the part of the log that no earlier check has queued for searching.
+// planSearch decides where in the log to look for checkpoint events. It adds what is new since its last call.
 func (k *check) planSearch(ctx context.Context, projections []admin.Projection) error {
 	s := &k.search
 	last, err := k.Client.ReadEvent(ctx, eventstore.AllStreams, eventstore.End, k.readOptions()...)
@@ -85,12 +85,12 @@ func (k *check) planSearch(ctx context.Context, projections []admin.Projection) 
 	if s.streams == nil {
 		s.streams = map[string]bool{}
 	}
-	// Start over if a backup was restored, or if the log grows faster than we can search it.
+	// Restart the search if the log has shrunk (a restored backup), or if too many unsearched ranges have piled up.
 	if last.Position.Compare(s.head) < 0 || len(s.spans) >= maxSpans {
 		s.head, s.spans = eventstore.Position{}, nil
 	}
 
-	// If a projection links events by type, search its much shorter stream, and only the rest of the log.
+	// Take a shortcut if a projection links events by type ($et-). Then scan only the log that it has not reached yet.
 	if s.head == (eventstore.Position{}) {
 		linked, isLinked := linkedByType(projections)
 		if isLinked {
@@ -99,7 +99,7 @@ func (k *check) planSearch(ctx context.Context, projections []admin.Projection) 
 	}
 
 	log := span{stream: eventstore.AllStreams, from: eventstore.End, downTo: s.head}
-	// Do not use a filter over gRPC, where the server would scan without limit until it has filled the page.
+	// Filter on the server, except over gRPC. There, one read could scan the whole log and overrun our time limit.
 	if !k.Client.Transport().Protocol().FillsFilteredPages {
 		log.filter = eventstore.EventTypePrefix(checkpoints.Type)
 	}
@@ -107,8 +107,8 @@ func (k *check) planSearch(ctx context.Context, projections []admin.Projection) 
 	return nil
 }
 
-// linkedByType returns how far the $by_event_type projection has processed the log. Events up to that position can be
-// found through the $et- streams.
+// linkedByType returns the log position up to which the server has linked events by type. The server's $by_event_type
+// projection does this, by listing the events of each type T in a stream named $et-T.
 func linkedByType(projections []admin.Projection) (_ eventstore.Position, ok bool) {
 	for i := range projections {
 		if projections[i].Name == "$by_event_type" {
@@ -119,7 +119,7 @@ func linkedByType(projections []admin.Projection) (_ eventstore.Position, ok boo
 	return eventstore.Position{}, false
 }
 
-// readSpans reads the spans round-robin, one page at a time, until the deadline. It returns the unfinished spans.
+// readSpans searches several ranges of events until the deadline, taking turns by page. It returns what is left.
 func (k *check) readSpans(ctx context.Context, spans []span, until time.Time) ([]span, error) {
 	for len(spans) > 0 && time.Now().Before(until) {
 		isDone, err := k.readSpan(ctx, &spans[0], k.search.add)
@@ -135,7 +135,7 @@ func (k *check) readSpans(ctx context.Context, spans []span, until time.Time) ([
 	return spans, nil
 }
 
-// readSpan reads the next page of a span, and calls found for each stream in it that may contain checkpoints.
+// readSpan searches the next page of the range s for streams that may hold checkpoints, and passes each to found.
 func (k *check) readSpan(ctx context.Context, s *span, found func(stream string)) (isDone bool, err error) {
 	opts, size := k.readOptions(eventstore.Backward()), cmp.Or(s.size, 256)
 	if !s.filter.IsZero() {
@@ -176,9 +176,9 @@ func (s *search) add(stream string) {
 	}
 }
 
-// siblings lists the streams in the categories that are likely to contain checkpoints, so that an unfinished search
-// still finds listeners that stopped long ago. It needs the $category- projection streams, which list every stream
-// once, however old it is.
+// siblings guesses at checkpoint streams that we had no time to find in the log. Such streams tend to share a category,
+// as in "checkpoint-orders", so it lists the usual categories and a few of those found so far. This needs the server's
+// $category- streams, which list even the oldest streams.
 func (k *check) siblings(ctx context.Context) (streams []string) {
 	const maxCategories, maxStreams = 5, 200
 	categories := []string{"checkpoint", checkpoints.ReportCategory}
@@ -191,8 +191,8 @@ func (k *check) siblings(ctx context.Context) (streams []string) {
 	for _, category := range categories {
 		var list []string
 		s := span{stream: "$category-" + category, from: eventstore.End, size: maxStreams}
-		// Ignore a category with more than maxStreams streams, because it is unlikely to contain checkpoints. Ignore
-		// errors too: the report already says that the search is incomplete.
+		// Skip a category with more than maxStreams streams: so many are probably application data, not checkpoints.
+		// Ignore errors too, because we have already told the user that the search is incomplete.
 		if isDone, _ := k.readSpan(ctx, &s, func(stream string) { list = append(list, stream) }); isDone {
 			streams = append(streams, list...)
 		}
@@ -211,7 +211,7 @@ func decode(e *eventstore.Event) *checkpoints.Record {
 	if r.Listener != nil && r.Listener.Stream == "" {
 		r.Listener = nil
 	}
-	// A listener writes "{}" if it releases its lease before its first checkpoint, so that is a valid record.
+	// Reject JSON with none of our fields, except "{}". We write that when releasing a lease with no checkpoint yet.
 	if r.Checkpoint == nil && r.TTL == 0 && r.Listener == nil && string(e.Data) != "{}" {
 		return nil
 	}

@@ -38,9 +38,9 @@ func (h *handler) checkOrigin(r *http.Request) error {
 	site, origin := r.Header.Get("Sec-Fetch-Site"), r.Header.Get("Origin")
 	_, originHost, _ := strings.Cut(origin, "://")
 
-	// As a second defense, check where the request came from. Browsers send Sec-Fetch-Site only with TLS or to the
-	// local machine, so without it, Origin must match Host. We also accept an origin with a trusted name, because a
-	// proxy may have changed Host or removed its port.
+	// As a second defense, check that the request comes from our own site. Browsers state this in Sec-Fetch-Site, but
+	// only over TLS or to the local machine. If that header is missing, compare Origin with Host. A proxy may have
+	// rewritten Host, so also accept the host names that the user has configured.
 	switch name := hostName(originHost); {
 	case r.Header.Get(keyHeader) == "":
 		return fmt.Errorf("only the web UI itself may send this request: a proxy must forward the %s header", keyHeader)

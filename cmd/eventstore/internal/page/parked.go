@@ -67,8 +67,8 @@ func (q *request) selectParked(ctx context.Context) (selection, error) {
 // parked returns the messages that a replay or discard would affect, so that the UI can ask the user to confirm.
 func parked(ctx context.Context, q *request) (any, error) { return q.selectParked(ctx) }
 
-// checkConfirmedCount returns an error if n differs from the message count that the user confirmed. Otherwise, we could
-// replay or discard messages that the user has not seen.
+// checkConfirmedCount checks that n, the current number of messages, is still the number that the user saw in the
+// confirmation dialog. This keeps us from replaying or discarding messages that the user has not seen.
 func (q *request) checkConfirmedCount(n int64, done string) error {
 	if confirmed := q.form.Get("count"); strconv.FormatInt(n, 10) != confirmed {
 		return fmt.Errorf("nothing was %s because the number of parked messages is now %d instead of %s: review them and retry", done, n, confirmed)

@@ -19,13 +19,14 @@ const (
 	maxCorrelated = 100      // the most correlated events that we return on each side of an event
 	maxSearched   = 10_000   // the most events that one request may read
 	maxReadBytes  = 64 << 20 // a scan requests no more pages once it has read this many bytes
-	maxPages      = 32       // the most pages per scan; needed because pages of expired events are empty
+	// maxPages ends a scan through expired events. Their pages come back empty, so no other limit would be reached.
+	maxPages = 32
 )
 
 // scan reads part of a stream, with limits on events, bytes and pages, so that every request does bounded work.
 type scan struct {
 	stream   string
-	index    string                // if it is not empty, the scan reads this index of $all
+	index    string                // the name of the server's secondary index to read, or "" for none
 	next     eventstore.Checkpoint // where to start; after run, where the next scan can continue
 	backward bool
 	limit    int // the most events to read
@@ -131,7 +132,7 @@ func events(ctx context.Context, q *request) (any, error) {
 
 	selects := func(*eventstore.Event) bool { return true }
 	prefix, typ, id := q.form.Get("prefix"), q.form.Get("type"), q.form.Get("correlation")
-	// An index is read through $all. The user can give its name as the stream, or as the prefix filter of $all.
+	// If the user entered the name of a secondary index, read $all. Servers offer an index only as a filter on $all.
 	switch {
 	case index.IsName(s.stream):
 		s.stream, s.index, prefix = eventstore.AllStreams, s.stream, ""
@@ -184,8 +185,8 @@ func (f allFilter) selects(e *eventstore.Event) bool {
 	return f.asksFor(e) || !isLibraryRecord(e)
 }
 
-// asksFor reports whether the user has explicitly asked for a matching event by its type, category, index or
-// correlation ID. We then show the event even if it is one of the library's internal records.
+// asksFor reports whether the user's filter explicitly names the type, category, index or correlation ID of e. The UI
+// normally hides bookkeeping events such as checkpoints, but shows them to a user who asks for them like this.
 func (f allFilter) asksFor(e *eventstore.Event) bool {
 	category, _, _ := strings.Cut(e.Stream, "-")
 	namesCategory := f.prefix != "" && strings.HasPrefix(f.prefix, category)

@@ -12,9 +12,9 @@ import (
 	"github.com/goeventstore/eventstore/typed"
 )
 
-// isLibraryRecord reports whether an event is an internal record of this library or of chief, which the UI hides by
-// default. Applications can use the same type names, so the stream or the data must match too. When in doubt, it
-// returns false.
+// isLibraryRecord reports whether e is a bookkeeping event that our own packages wrote, such as a checkpoint. The UI
+// hides these by default. An application could use the same event types, so the function also checks the stream name or
+// the data, and returns false when in doubt.
 func isLibraryRecord(e *eventstore.Event) bool {
 	if checkpoints.IsBookkeeping(e) {
 		return true
@@ -50,7 +50,7 @@ func isCheckpointRecord(data []byte) bool {
 
 	hasLease := r.Lease != uuid.Nil && r.TTL > 0
 	hasListener := r.Listener != nil && r.Listener.Stream != ""
-	// Do not accept "start" or "end" as evidence, because an application's event could contain these words too.
+	// "start" and "end" do not show that we wrote the data, because any application's JSON could contain these words.
 	hasPosition := r.Checkpoint != nil && *r.Checkpoint != eventstore.Start && *r.Checkpoint != eventstore.End
 	return hasLease || hasListener || hasPosition
 }

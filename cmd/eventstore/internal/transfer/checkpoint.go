@@ -14,14 +14,13 @@ import (
 	"github.com/goeventstore/eventstore/internal/protocol/streammeta"
 )
 
-// A copy changes the positions in $all and the event numbers in $ce- and $et- streams, so checkpoints need translation.
-// The translated checkpoint lies before the target's first event that the reader has not handled. The reader thus skips
-// nothing, and receives a handled event again only if the target stores it after an unhandled event.
+// Copying events to another server changes their positions in $all, and their numbers in $ce- and $et- streams. So a
+// consumer's checkpoint from the old server (the source) must be translated for the new one (the target).
 //
-// Events are matched by an eventRef, which is the same on both servers. There are two implementations:
+// The new checkpoint lies just before the first event that the consumer has not handled, so the consumer misses
+// nothing. It receives an event twice only if the target stores that event after an unhandled one.
 //
-//   - A search starts from the set of handled events and reads the target once. [Translate] and imports use it.
-//   - A translator reads both servers in step and resumes in each round. A copy between servers uses it.
+// [Translate] and imports do this with the type [search]. A copy between two servers uses the type [translator].
 
 // ParseCheckpoint parses the string form of a checkpoint. A bare event number or position is taken to be that of the
 // last handled event.
@@ -56,7 +55,7 @@ func checkKind(stream string, at eventstore.Checkpoint) error {
 	return nil
 }
 
-// checkEnd returns an error if the checkpoint at lies past end, the checkpoint after the source's last event.
+// checkEnd returns an error if a checkpoint lies beyond the end of its stream on the source server.
 func checkEnd(stream string, at, end eventstore.Checkpoint) error {
 	if at.Exclusive() && ordering.Before(end, at) {
 		return fmt.Errorf("checkpoint %q is beyond the end of %s in the source", at, stream)
@@ -138,8 +137,9 @@ func Translate(ctx context.Context, to, from streamcopy.Server, selection scope.
 		return result, err
 	}
 
-	// Some events seem to be repeated. Either the order differs, or the source's projection skipped or lost links that
-	// the target has. In the second case, the reader is past their events in $all, so count those events as handled.
+	// With this result, the consumer would receive some events twice. The cause may be that the source's projection
+	// left out events that the target's has. The consumer need not go back for those. So search again, and this time
+	// count everything up to the consumer's position in $all as handled.
 	handledInAll, _, err := readHandled(ctx, from, &selection, eventstore.AllStreams, eventstore.AfterPosition(lastLink.position))
 	if errors.Is(err, eventstore.ErrAccessDenied) {
 		return result, nil
@@ -153,8 +153,8 @@ func Translate(ctx context.Context, to, from streamcopy.Server, selection scope.
 	return x.readers[0].result, err
 }
 
-// translateHandled finds the checkpoint on the target for a reader that has handled the given events. It waits until
-// the target has every handled event that is still readable in the source.
+// translateHandled finds where a consumer resumes on the target server, given the events that it has already handled.
+// It waits for those events to arrive on the target, except for any that the source has deleted.
 func translateHandled(ctx context.Context, to, from streamcopy.Server, selection *scope.Selection, stream string, handled *Handled) (Translation, error) {
 	x := newSearchFor(to, selection, stream, handled)
 	r := &x.readers[0]
@@ -187,8 +187,8 @@ func translateHandled(ctx context.Context, to, from streamcopy.Server, selection
 	return r.result, err
 }
 
-// readHandled collects the events that a reader at the given checkpoint has handled. If stream is a projection's stream
-// rather than $all, lastLink identifies the event for which the last handled link was written.
+// readHandled returns the events that a consumer has already handled, which are those up to its checkpoint. If the
+// stream consists of links to other events, lastLink identifies the event behind the last of these links.
 func readHandled(
 	ctx context.Context, from streamcopy.Server, selection *scope.Selection, stream string, at eventstore.Checkpoint,
 ) (handled *Handled, lastLink origin, err error) {

@@ -14,44 +14,45 @@ import (
 	"github.com/goeventstore/eventstore/internal/protocol/streammeta"
 )
 
-// eventRef identifies an event in a way that is the same on the source and the target. For a projection's link, it
-// identifies the event that the link was written for.
+// eventRef identifies an event across servers: an event and its copy on another server have the same eventRef. A
+// server-generated link to an event shares that event's eventRef.
 type eventRef struct {
 	kind   refKind
 	stream string
 	number int64
-	linkID string // for an application's link: its key in Handled.Links, or "" if the linked event's ID is unknown
+	linkID string // only for a link that an application wrote: a key made from the linked event's ID, if known
 }
 
 type refKind int
 
 const (
-	refNone           refKind = iota // an event that has no counterpart in a copy
+	refNone           refKind = iota // an event to ignore, such as one in a stream that is not being copied
 	refEvent                         // an ordinary event, identified by its event number
-	refFiller                        // a placeholder for a deleted event, identified by its event number
-	refDelete                        // a stream deletion, whose number is hardDelete or comes from softDeleteAfter
-	refAppLink                       // an application's link seen in a category, identified by its own number
-	refUnnumberedLink                // an application's link whose number is unknown, identified by linkID
+	refFiller                        // a hidden event that takes up the event number of a deleted one
+	refDelete                        // the deletion of a stream, either soft or hard
+	refAppLink                       // a link that an application wrote, identified by its stream and event number
+	refUnnumberedLink                // a link that an application wrote, identified by the event that it points to
 )
 
-// softDeleteAfter returns a number, at least 1, that identifies a soft delete by the stream's last event before it. The
-// delete's own ID and event number would not work: a copy keeps only some deletes, and writes them as new events.
+// softDeleteAfter makes up a number for a stream's soft delete, from the number of the last event before it. Adding 2
+// keeps the result positive even for an empty stream, where last is -1. We cannot use the delete's own ID or event
+// number, because both can change when the stream is copied to another server.
 func softDeleteAfter(last int64) int64 { return last + 2 }
 
-// hardDelete is the number that identifies a hard delete. It is larger than any event number, but small enough to stay
-// exact in programs that parse JSON numbers as floats.
+// hardDelete is the event number that we assign to a stream's hard delete, so that it sorts after all real events. It
+// is small enough to stay exact in programs that parse JSON numbers as floats.
 const hardDelete = 1 << 40
 
-// mustDeliver reports whether the event must be delivered to a reader of the copy.
+// mustDeliver reports whether a consumer needs to receive the event. Ignored events and filler events may be skipped.
 func (r eventRef) mustDeliver() bool { return r.kind != refNone && r.kind != refFiller }
 
-// isOptional reports whether the target's projections might never write a link for the event.
+// isOptional reports whether the event is a delete or an application's link. Projections may leave these out.
 func (r eventRef) isOptional() bool { return r.mustDeliver() && r.kind != refEvent }
 
 func (r eventRef) isHardDelete() bool { return r.kind == refDelete && r.number == hardDelete }
 
-// mapKey returns the ref for use as a map key. It drops the linkID of a numbered link, because that ID includes a count
-// of earlier links, which depends on where the read started.
+// mapKey returns r in a form that can serve as a map key. A link's linkID depends on where the read started, so it is
+// cleared if the link's event number is enough to identify it.
 func (r eventRef) mapKey() eventRef {
 	if r.kind == refAppLink {
 		r.linkID = ""
@@ -74,7 +75,7 @@ type Handled struct {
 
 func newHandled() *Handled { return &Handled{map[string]int64{}, map[string]bool{}} }
 
-// handledName returns the key under which Handled.Streams tracks this event.
+// handledName returns r's stream name as a map key. Deletes and links get a prefix, so that they are tracked apart.
 func (r eventRef) handledName() string {
 	switch r.kind {
 	case refDelete:
@@ -86,7 +87,7 @@ func (r eventRef) handledName() string {
 	}
 }
 
-// handledRef converts an entry of Handled.Streams back into an eventRef.
+// handledRef builds an eventRef from a stream name and a number. A prefix on the name marks a delete or a link.
 func handledRef(name string, number int64) eventRef {
 	if stream, ok := strings.CutPrefix(name, streammeta.Prefix); ok {
 		return eventRef{kind: refDelete, stream: stream, number: number}
@@ -108,13 +109,13 @@ func (h *Handled) has(ref eventRef) bool {
 	return (known && ref.isCoveredBy(last)) || h.Links[ref.linkID]
 }
 
-// refTracker computes the eventRef of each event in a stream, and records which events it has seen. The caller must add
-// the events in order, because a ref depends on the events before it.
+// refTracker gives each event an identity that is the same on every server, and remembers which events it has seen. Add
+// the events in order, because a delete, for example, is identified by the event before it.
 type refTracker struct {
 	Handled
 
 	selection *scope.Selection
-	linksTo   map[string]int // counts the application links that point to each event ID
+	linksTo   map[string]int // by event ID: how many links to that event applications have written
 }
 
 func newRefTracker(selection *scope.Selection) *refTracker {
@@ -131,7 +132,7 @@ func (t *refTracker) add(ref eventRef) {
 	}
 
 	if ref.isHardDelete() {
-		// A hard delete covers all events of the stream. A scavenge may have removed some that an earlier copy has.
+		// Mark all events of the deleted stream as handled, even those that only the target server still has.
 		t.Streams[ref.stream] = hardDelete
 	}
 	if ref.linkID != "" {
@@ -140,21 +141,21 @@ func (t *refTracker) add(ref eventRef) {
 	}
 }
 
-// correctBy adjusts the set of handled events, using an event of $all that comes after the reader's checkpoint.
+// correctBy corrects the record of which events a consumer has handled, using an event from after its checkpoint.
 //
-// If that event is the first of its stream in $all, its predecessors were scavenged. They count as handled, because an
-// earlier copy may still have them.
+// Say that event has number 5, but is the first of its stream in $all. Events 0 to 4 were scavenged, but the target
+// server may still have copies. They are marked as handled, so that the consumer does not go back to them.
 func (t *refTracker) correctBy(later eventRef) {
 	_, hasEarlier := t.Streams[later.stream]
 	deletes := streammeta.Prefix + later.stream
 	switch {
 	case later.kind == refEvent && t.has(later):
-		// The number is used twice, so the event that was handled under it came from an interrupted append.
+		// This event reuses the number of one that a failed append left in $all. Mark the number as unhandled again.
 		t.Streams[later.stream] = later.number - 1
 	case hasEarlier:
 	case later.isHardDelete():
 		t.Streams[later.stream] = hardDelete
-		t.Streams[deletes] = hardDelete - 1 // covers every soft delete, but not the hard delete
+		t.Streams[deletes] = hardDelete - 1 // mark all soft deletes as handled; the hard delete is still to come
 	case later.kind == refEvent:
 		t.Streams[later.stream] = later.number - 1
 		if later.number > 0 {
@@ -163,7 +164,7 @@ func (t *refTracker) correctBy(later eventRef) {
 	}
 }
 
-// refOf returns the ref of e, which must be the next event after those added so far.
+// refOf returns an identity for e that is the same on every server. Pass all earlier events to t.add first.
 func (t *refTracker) refOf(e *entry) eventRef {
 	if e.All {
 		return t.refOfEvent(e.Event)
@@ -227,7 +228,7 @@ func (t *refTracker) refOfLink(eventType string, data, metadata []byte) eventRef
 	case m.ID == "":
 	case m.Stream != "" && m.Stream != target:
 		return t.refOfUnnumberedLink(m.Stream, m.ID)
-	case t.has(ref): // an application has linked to an event of the same stream
+	case t.has(ref): // we have seen this event before, so the entry must be a link to it that an application wrote
 		return t.refOfUnnumberedLink(target, m.ID)
 	case isFillerID(m.ID, target, number):
 		ref.kind = refFiller
@@ -244,7 +245,7 @@ func (t *refTracker) refOfUnnumberedLink(stream, targetID string) eventRef {
 }
 
 func isFillerID(id, stream string, number int64) bool {
-	const version = len("00000000-0000-") // offset of the UUID version; checking it first usually saves a hash
+	const version = len("00000000-0000-") // check the UUID's version digit first, because FillerID is expensive
 	return len(id) > version && id[version] == '5' && id == streamcopy.FillerID(stream, number).String()
 }
 
@@ -272,7 +273,7 @@ func parseLinkMetadata(metadata []byte) (m linkMetadata) {
 	return m
 }
 
-// origin holds an event's ID and position in $all. For a projection's link, it describes the original event.
+// origin is an event's ID and position in $all. For a server-generated link, it describes the event behind the link.
 type origin struct {
 	id          uuid.UUID
 	position    eventstore.Position

@@ -13,10 +13,10 @@ import (
 // nameIndex assigns an index to each stream name. Many handledSets share it, so that each name is stored only once.
 type nameIndex map[string]int
 
-// handledSet records which events a reader has handled, in only 8 bytes per stream. It is compact because an export
-// file can contain many groups, and each needs its own set.
+// handledSet records which events a consumer has already handled. It takes only 8 bytes per stream, because an import
+// keeps a set in memory for every consumer group, and there can be many.
 type handledSet struct {
-	counts []int64 // the last handled number plus 1 (0 for none), at each stream's index in the nameIndex
+	counts []int64 // one element per stream: the number of its last handled event plus 1, or 0 if there is none
 	links  map[string]bool
 }
 
@@ -39,7 +39,7 @@ func (s *handledSet) add(names nameIndex, h *Handled) {
 	maps.Copy(s.links, h.Links)
 }
 
-// last returns the last handled number of the stream with the given index, if the set has that stream.
+// last returns the number of the last event that the consumer has handled in one stream. index selects the stream.
 func (s *handledSet) last(index int) (number int64, known bool) {
 	if index >= len(s.counts) || s.counts[index] == 0 {
 		return 0, false
@@ -47,22 +47,22 @@ func (s *handledSet) last(index int) (number int64, known bool) {
 	return s.counts[index] - 1, true
 }
 
-// search translates checkpoints for readers whose handled events are known. One pass over the target serves them all.
+// search finds where consumers should resume on the server that events were copied to. One scan serves them all.
 type search struct {
 	target     *cursor
 	seen       *refTracker // the events read from the target so far
 	projection projectionWait
 	names      nameIndex
-	plan       *plan // nil unless the search is part of a copy or an import
+	plan       *plan // the copy or import that is in progress, or nil if there is none
 	readers    []reader
 }
 
-// reader is the state of a search for one reader.
+// reader tracks where one consumer should resume on the target server, while we scan that server's events.
 type reader struct {
 	handled *handledSet
 	result  Translation
-	stopped bool // the search has found an unhandled event after result.Checkpoint
-	frozen  bool // an unhandled event may be out of order, so the checkpoint must not advance any more
+	stopped bool // we have reached an event that the consumer still needs, so its checkpoint stays before it
+	frozen  bool // never advance the checkpoint again, or the consumer could miss an event that is out of order
 }
 
 func newSearch(to streamcopy.Server, selection *scope.Selection, stream string, names nameIndex) *search {
@@ -74,7 +74,7 @@ func newSearch(to streamcopy.Server, selection *scope.Selection, stream string, 
 	}
 }
 
-// newSearchFor returns a search for a single reader. An event counts as handled if any of the lists has it.
+// newSearchFor prepares to find where one consumer should resume. The lists together hold the events it has handled.
 func newSearchFor(to streamcopy.Server, selection *scope.Selection, stream string, lists ...*Handled) *search {
 	x := newSearch(to, selection, stream, make(nameIndex))
 	set := new(handledSet)
@@ -85,7 +85,7 @@ func newSearchFor(to streamcopy.Server, selection *scope.Selection, stream strin
 	return x
 }
 
-// readNew processes the events that were added to the target since the last call.
+// readNew reads and processes the events that the target server has stored since the last call.
 func (x *search) readNew(ctx context.Context) error {
 	_, err := x.target.each(ctx, func(e *entry) bool {
 		x.visit(e)
@@ -94,13 +94,13 @@ func (x *search) readNew(ctx context.Context) error {
 	return err
 }
 
-// visit updates each reader's translated checkpoint with the next event of the target.
+// visit takes the target server's next event, and decides for each consumer whether to move its checkpoint past it.
 func (x *search) visit(e *entry) {
 	ref := x.seen.refOf(e)
 	x.seen.add(ref)
 
 	mustDeliver := ref.mustDeliver()
-	// With the same order on both servers, a handled link to a copied event shows that all earlier links were passed.
+	// If both servers have the same order, a consumer that has handled a copied event is also past all earlier ones.
 	var inOrder, provesEarlier bool
 	if p := x.plan; p != nil {
 		mustDeliver = mustDeliver && !p.isLeftover(e, ref)
@@ -127,8 +127,8 @@ func (x *search) visit(e *entry) {
 	}
 }
 
-// unseen returns what a reader has handled but the search has not found on the target yet. For each stream, it checks
-// only the last handled event, delete and numbered link.
+// unseen returns the events that a consumer has handled on the source server, but that we have not found on the target
+// yet. For each stream, it checks only the latest event, the latest delete and the latest numbered link.
 func (x *search) unseen(r *reader) (refs []eventRef) {
 	for name, index := range x.names {
 		last, known := r.handled.last(index)
@@ -140,13 +140,14 @@ func (x *search) unseen(r *reader) (refs []eventRef) {
 	return refs
 }
 
-// missingEvents returns each stream's last handled event if the target lacks it. It skips hard-deleted streams.
+// missingEvents returns events that a consumer has handled on the source server, but that the target still lacks. It
+// returns only the latest one of each stream, and ignores hard-deleted streams.
 func (x *search) missingEvents(r *reader) []eventRef {
 	return slices.DeleteFunc(x.unseen(r), func(ref eventRef) bool { return ref.kind != refEvent || ref.number >= hardDelete })
 }
 
-// missesOptional reports whether a reader is at the end of the target's stream, while a link that it has handled may
-// still arrive there. It checks only the links that a projection might never write.
+// missesOptional reports whether to wait for a delete or a link to appear on the target server, because the consumer r
+// has already handled it on the source. Waiting helps only if r has reached the end of the target's stream.
 func (x *search) missesOptional(r reader) bool {
 	if r.stopped {
 		return false
@@ -165,11 +166,11 @@ func (x *search) waitForOptional(ctx context.Context) error {
 	return x.projection.forOptional(ctx, missing, x.readNew)
 }
 
-// keepsOrderOf reports whether stream is a projection's stream whose links have the same order on both servers. This
-// holds only for links to streams that the source has.
+// keepsOrderOf reports whether a projection's stream, such as $ce-order, lists events in the same order on the source
+// and the target server. This does not cover events from streams that only the target has.
 //
-// The order matters because the target can have links that the source's projection skipped, or lost to a truncation.
-// With the same order, a handled link to a copied event proves that the reader is past all earlier links.
+// The target can list events that the source's projection left out. If the order is the same, a consumer that has
+// handled a later event need not go back for those.
 func (p *plan) keepsOrderOf(stream string) bool {
 	return !p.Unordered && !p.AcceptOrder && !p.InUse && stream != eventstore.AllStreams
 }
@@ -180,7 +181,7 @@ func (p *plan) sourceHas(stream string) bool {
 	return s != nil && s.Known
 }
 
-// copies reports whether the event is part of the copy: the target has it already, or receives it in this round.
+// copies reports whether the event has been copied to the target server, or is being copied right now.
 func (p *plan) copies(ref eventRef) bool {
 	if ref.kind != refEvent || !p.sourceHas(ref.stream) {
 		return false
@@ -189,8 +190,8 @@ func (p *plan) copies(ref eventRef) bool {
 	return s.Err == nil && s.First <= ref.number && ref.number <= s.From.Last
 }
 
-// isLeftover reports whether an event in the target's $all was copied by an earlier run, but a fresh copy would omit
-// it. A translated checkpoint may skip it: if the source has scavenged the event, it can never appear as handled.
+// isLeftover reports whether an event in the target's $all is obsolete: the source has dropped it since it was copied.
+// Consumers may skip such an event, because the source may no longer show whether they have handled it.
 func (p *plan) isLeftover(e *entry, ref eventRef) bool {
 	s := p.ByName[ref.stream]
 	switch {

@@ -10,26 +10,26 @@ import (
 	"github.com/goeventstore/eventstore/internal/app/streamcopy"
 )
 
-// translator converts group checkpoints in one stream of a source server to checkpoints on the target. The stream is
-// $all or a projection's stream.
+// translator finds where consumer groups should resume on the target server, given their checkpoints on the source
+// server. It covers one stream, which is $all or a projection's stream.
 //
-// It simulates a reader that handles the source in batches. After each batch, it moves past the same events on the
-// target and records both checkpoints as a pair. Translating a checkpoint then rereads only the events between two
-// pairs. Each round adds the pairs for its own events, so the downtime does not depend on the size of the log.
+// It reads both servers side by side. Every few hundred events, it saves a pair of equivalent checkpoints, one for each
+// server. To translate any checkpoint, it then rereads only the events between the two nearest pairs. Most pairs are
+// saved while applications still run, so a large log does not prolong the downtime when they switch servers.
 type translator struct {
 	plan       *plan
 	from       *serverSource
 	projection projectionWait
 
 	source, target *cursor
-	handled, seen  *refTracker // the events read so far from the source and from the target, respectively
+	handled, seen  *refTracker // handled has the events read from the source server, seen those read from the target
 	pairs          []checkpointPair
 
-	// The events of the last batch that have not appeared on the target yet. The last pair can move until they do.
-	required map[string]int64 // the number of the last missing event of each stream
+	// Events read from the source that have not appeared on the target yet. The last pair can move until they do.
+	required map[string]int64 // by stream: the event number that the target server has yet to reach
 	optional []eventRef
 
-	starts map[eventstore.Checkpoint]groupStart // the latest results of translate, by source checkpoint
+	starts map[eventstore.Checkpoint]groupStart // where to resume on the target, for each checkpoint on the source
 }
 
 // groupStart says where a group resumes on the target.
@@ -38,13 +38,13 @@ type groupStart struct {
 	redelivers bool // the group will receive some events again that it has already handled
 }
 
-// checkpointPair is a checkpoint of the source with its translation.
+// checkpointPair holds a checkpoint on the source server and the equivalent checkpoint on the target server.
 type checkpointPair struct {
 	source eventstore.Checkpoint
 	target groupStart
 }
 
-// pairEvery is the maximum number of source events that a translator reads before it records a checkpoint pair.
+// pairEvery is how many events we read, at most, before we record which source and target checkpoints are equivalent.
 const pairEvery = 512
 
 func newTranslator(p *plan, to streamcopy.Server, from *serverSource, stream string) *translator {
@@ -56,7 +56,7 @@ func newTranslator(p *plan, to streamcopy.Server, from *serverSource, stream str
 		target:     newCursor(to, stream, eventstore.Start),
 		handled:    newRefTracker(&p.Select),
 		seen:       newRefTracker(&p.Select),
-		pairs:      make([]checkpointPair, 1), // the first pair is the start of both streams
+		pairs:      make([]checkpointPair, 1), // the start on the source server maps to the start on the target
 		required:   make(map[string]int64),
 	}
 }
@@ -66,8 +66,8 @@ func compareCheckpoints(a, b eventstore.Checkpoint) int {
 	return order
 }
 
-// addPairs reads both servers and records checkpoint pairs, until it has passed all the given checkpoints. With
-// wholeRound, it continues to the end of the round.
+// addPairs reads the source and target servers side by side, and saves pairs of equivalent checkpoints along the way.
+// It stops after the last of the given checkpoints. With wholeRound, it goes on through all events copied so far.
 //
 // It returns errBehind if the target's projection has not caught up. The next call resumes where this call stopped.
 func (x *translator) addPairs(ctx context.Context, checkpoints []eventstore.Checkpoint, wholeRound bool) error {
@@ -99,8 +99,8 @@ func (x *translator) addPairs(ctx context.Context, checkpoints []eventstore.Chec
 	}
 }
 
-// advanceSource reads the next batch of source events, records a pair after it, and returns its size. The batch stops
-// at the next checkpoint in the sorted list ahead, so that translating that checkpoint needs no further reads.
+// advanceSource reads the next batch of events from the source server, and saves the checkpoint after them. The batch
+// ends early at any of the checkpoints in ahead, which must be sorted. This saves rereading events to find them later.
 func (x *translator) advanceSource(ctx context.Context, ahead []eventstore.Checkpoint) (count int, err error) {
 	_, err = x.source.each(ctx, func(e *entry) bool {
 		for count == 0 && len(ahead) > 0 && e.isAfter(ahead[0]) {
@@ -123,12 +123,12 @@ func (x *translator) advanceSource(ctx context.Context, ahead []eventstore.Check
 	return count, err
 }
 
-// isAfterRound reports whether a source event belongs to a later round. For a link, the original event decides.
+// isAfterRound reports whether e, or the event it links to, lies beyond the part of the log that is being copied now.
 func (p *plan) isAfterRound(e *entry) bool {
 	return originOf(&e.ResolvedEvent).position.Compare(p.UpTo) > 0
 }
 
-// handle marks a source event as handled, and records whether it still has to appear on the target.
+// handle records an event read from the source server, and adds it to the events to wait for if the target lacks it.
 func (x *translator) handle(e *entry) {
 	ref := x.handled.refOf(e)
 	if x.from.isFromInterruptedAppend(x.plan, e, ref) {
@@ -139,7 +139,8 @@ func (x *translator) handle(e *entry) {
 	switch {
 	case x.plan.copies(ref) && !x.seen.has(ref):
 		if x.plan.keepsOrderOf(x.source.stream) {
-			// With the same order, waiting for the last event is enough. The target may have truncated earlier links.
+			// Both servers list events in the same order, so wait only for the newest one to reach the target. The
+			// earlier ones might never show up, because the target may have truncated its stream.
 			clear(x.required)
 		}
 		x.required[ref.stream] = ref.number
@@ -148,14 +149,15 @@ func (x *translator) handle(e *entry) {
 	}
 }
 
-// missesOptional reports whether the target has been read to its end, while a handled link may still arrive there. It
-// checks only the links that a projection might never write.
+// missesOptional reports whether to wait for a delete or a link that the source server has, but the target does not
+// have yet. Waiting helps only once we have read to the end of the target's stream.
 func (x *translator) missesOptional() bool {
 	unseen := func(ref eventRef) bool { return !x.seen.has(ref) }
 	return len(x.target.buffered) == 0 && slices.ContainsFunc(x.optional, unseen)
 }
 
-// advanceTarget moves the target checkpoint of the last pair forward, up to the first unhandled event.
+// advanceTarget reads the target server up to the first event that we have not yet read from the source. It saves that
+// point as the target's equivalent of our current checkpoint on the source.
 func (x *translator) advanceTarget(ctx context.Context) error {
 	start := &x.pairs[len(x.pairs)-1].target
 	skipTo := eventstore.Start
@@ -171,8 +173,8 @@ func (x *translator) advanceTarget(ctx context.Context) error {
 			return nil
 		}
 
-		// The target's next link is unhandled, yet a handled link is still missing. Both servers have the same order,
-		// so one of the two projections must have skipped a link.
+		// The target's next event is not the one that we expected. Both servers list events in the same order, so one
+		// of them must have left an event out. Find out which.
 		cause, at, err := x.findSkipped(ctx)
 		if err != nil {
 			return err
@@ -192,7 +194,7 @@ func (x *translator) advanceTarget(ctx context.Context) error {
 	}
 }
 
-// passHandled consumes the target's events until it finds an unhandled event after skipTo, or the stream ends.
+// passHandled skips the target server's events that we have already read from the source, and any event up to skipTo.
 func (x *translator) passHandled(ctx context.Context, skipTo eventstore.Checkpoint) (atEnd bool, err error) {
 	return x.target.each(ctx, func(e *entry) bool {
 		ref := x.seen.refOf(e)
@@ -209,7 +211,7 @@ func (x *translator) passHandled(ctx context.Context, skipTo eventstore.Checkpoi
 	})
 }
 
-// checkRequired returns errBehind if a handled event is missing on the target, unless the copy no longer includes it.
+// checkRequired returns errBehind if the target server still lacks an event that it is supposed to receive.
 func (x *translator) checkRequired() error {
 	for stream, number := range x.required {
 		ref := eventRef{kind: refEvent, stream: stream, number: number}
@@ -220,18 +222,18 @@ func (x *translator) checkRequired() error {
 	return nil
 }
 
-// skipCause explains why the target's next link is unhandled although a handled link is still missing.
+// skipCause says why the source and the target server have different events at the same point of a stream.
 type skipCause int
 
 const (
-	orderUnknown    skipCause = iota // the target links to a stream that the source does not have
-	skippedBySource                  // a handled link comes later on the target, so the source skipped a link
-	skippedByTarget                  // the target continues with a link that comes later in the source
-	targetEnds                       // the target's stream ends before the cause becomes clear
+	orderUnknown    skipCause = iota // cannot tell, because the target has events of a stream that the source lacks
+	skippedBySource                  // the source server left out an event that the target has
+	skippedByTarget                  // the target server left out an event that the source has
+	targetEnds                       // the target's stream ends before we can tell which server left out an event
 )
 
-// findSkipped finds out which server's projection skipped a link. It reads ahead on both without moving their cursors.
-// If the source skipped the link, at is the checkpoint after the next handled link on the target.
+// findSkipped finds out which of the two servers left an event out of the stream. It looks ahead without moving the
+// cursors. If it was the source, the returned checkpoint is just after the target's next event that both servers have.
 func (x *translator) findSkipped(ctx context.Context) (cause skipCause, at eventstore.Checkpoint, err error) {
 	source, target := *x.source, *x.target
 
@@ -267,7 +269,8 @@ func (x *translator) pairBefore(at eventstore.Checkpoint) int {
 	return sort.Search(len(x.pairs), func(i int) bool { return ordering.Before(at, x.pairs[i].source) }) - 1
 }
 
-// translate converts source checkpoints and stores the results in x.starts. addPairs must have reached them first.
+// translate finds the target server's equivalent of each source checkpoint, and stores the results in x.starts. Call
+// addPairs with the same checkpoints first.
 func (x *translator) translate(ctx context.Context, checkpoints []eventstore.Checkpoint) error {
 	starts := make(map[eventstore.Checkpoint]groupStart, len(checkpoints))
 	var between []eventstore.Checkpoint
@@ -276,7 +279,8 @@ func (x *translator) translate(ctx context.Context, checkpoints []eventstore.Che
 		pair := x.pairs[i]
 		earlier, isTranslated := x.starts[at]
 		switch {
-		case len(x.pairs) == 1 && at.Exclusive(): // the source's metadata hides all handled links
+		// The events before this checkpoint can no longer be read in the source, so the group may receive them again.
+		case len(x.pairs) == 1 && at.Exclusive():
 			starts[at] = groupStart{checkpoint: pair.target.checkpoint, redelivers: true}
 		case i == len(x.pairs)-1 || pair.source == at:
 			starts[at] = pair.target
@@ -303,16 +307,17 @@ func (x *translator) translate(ctx context.Context, checkpoints []eventstore.Che
 	return nil
 }
 
-// translateBetween translates a source checkpoint that lies between two pairs. It rereads only that range on both
-// servers, because the target's first unhandled event lies between the same two pairs.
+// translateBetween finds the target server's equivalent of a source checkpoint. It takes the nearest checkpoints on
+// either side whose equivalents are already known, and rereads only the events between those two. That is enough,
+// because the target's first unhandled event lies in the same range.
 func (x *translator) translateBetween(ctx context.Context, at eventstore.Checkpoint) (groupStart, error) {
 	i := x.pairBefore(at)
 	lower, upper := x.pairs[i], x.pairs[i+1]
 
-	// This tracker has not seen the earlier events, so two deletes of one stream get the same ref. If the reader has
-	// handled only one of the two deletes, it receives both.
+	// We start reading in the middle, so we cannot tell two deletes of the same stream apart. As a result, a consumer
+	// that has handled only the first delete receives both.
 	refs := newRefTracker(&x.plan.Select)
-	handled := make(map[eventRef]bool) // whether each event between the two pairs has been handled
+	handled := make(map[eventRef]bool) // true for the events up to the checkpoint, false for those after it
 	_, err := newCursor(x.source.server, x.source.stream, lower.source).each(ctx, func(e *entry) bool {
 		if e.isAfter(upper.source) {
 			return false

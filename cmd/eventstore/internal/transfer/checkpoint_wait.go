@@ -13,14 +13,15 @@ import (
 	"github.com/goeventstore/eventstore/internal/base/pause"
 )
 
-// The target's projections lag behind the copy, so a translation may have to wait for the links of handled events:
+// A server fills streams such as $ce-order in the background, so copied events appear there with a delay. Before we
+// place a consumer's checkpoint in such a stream, we wait for the events that the consumer has already handled:
 //
-//   - The link of a copied event is required. The translation fails without it.
-//   - The link for a delete or for an application's own link is optional, because a projection may never write it. If
-//     it arrives after the translation, the reader receives it a second time.
+//   - Ordinary events are required. It is an error if one never appears.
+//   - Deletes and applications' own links are optional, because the server may never add them. One that appears late is
+//     redelivered.
 
 const (
-	// How long to wait for a required or an optional link, respectively, while the projections make no progress.
+	// How long to wait on a stalled projection: for an event that must appear, and for one that may never appear.
 	projectionTimeout, optionalTimeout = 10 * time.Second, 200 * time.Millisecond
 	// The limits of the delay between two polls of the target.
 	maxBackoff = 200 * time.Millisecond
@@ -34,18 +35,19 @@ func behindError(stream string, ref eventRef) error {
 		errBehind, stream, ref.number, ref.stream)
 }
 
-// projectionWait waits for the target's projections to write links to a stream. $all never lags, so it needs no wait.
+// projectionWait waits for newly copied events to appear in a stream that the target server fills in the background.
+// $all never lags, so it needs no wait.
 type projectionWait struct {
 	target streamcopy.Server
 	stream string
-	inUse  bool // applications are already writing to the target
+	inUse  bool // applications also write to the target server, so new events in $all do not imply progress
 }
 
 // retry calls f again as long as it returns errBehind. It stops once the target's projections have made no progress for
 // the duration limit.
 func (w projectionWait) retry(ctx context.Context, limit time.Duration, f func() error) error {
-	// The projections are making progress if $all ends with a new link to an event from before the wait. On a target
-	// that is in use, $all rarely ends with a link, so any new link in the awaited stream counts instead.
+	// Pick a stream in which to watch the projections' progress. Normally, their output shows at the end of $all. If
+	// applications are writing too, their events bury that output, so watch the stream that we are waiting for.
 	watched := eventstore.AllStreams
 	if w.inUse {
 		watched = w.stream
@@ -59,7 +61,8 @@ func (w projectionWait) retry(ctx context.Context, limit time.Duration, f func()
 			return err
 		}
 
-		// If the user may not read the watched stream, no progress is seen, and the limit applies to the whole wait.
+		// Restart the timeout if the projections have written more. In $all, only links to events from before the wait
+		// count. If this read is denied, the timeout just runs out.
 		last, _ := w.target.Last(ctx, watched)
 		if last.Event != nil && last.Checkpoint() != latestEnd {
 			latestEnd = last.Checkpoint()
@@ -77,14 +80,14 @@ func (w projectionWait) retry(ctx context.Context, limit time.Duration, f func()
 	}
 }
 
-// linksToEventBefore reports whether e is a projection's link to an event that precedes the checkpoint at in $all.
+// linksToEventBefore reports whether e is a server-generated link to an event that lies before the given checkpoint.
 func linksToEventBefore(e *eventstore.Event, at eventstore.Checkpoint) bool {
 	position := originOf(&eventstore.ResolvedEvent{Event: e}).position
 	return scope.KindOf(e.Stream).Treatment == scope.Projected && ordering.Before(eventstore.AtPosition(position), at)
 }
 
-// forOptional briefly waits for links that a projection might never write. It calls read until missing returns false or
-// the projections have been idle for a moment. Links that are still missing are not an error.
+// forOptional briefly waits for events that the server may or may not add to the stream. It keeps calling read while
+// the missing callback returns true. If the server stops making progress, it gives up without an error.
 func (w projectionWait) forOptional(ctx context.Context, missing func() bool, read func(context.Context) error) error {
 	if w.stream == eventstore.AllStreams || !missing() {
 		return nil

@@ -54,8 +54,8 @@ type End struct {
 // from f, and updates Done and Total of step, which may be nil. It fails if the last record is not an [End].
 type Records func(ctx context.Context, step *streamcopy.Step, f func(*Record) error) error
 
-// maxLast is the highest event number that a file may have. The limit exists because an import must write a filler
-// event for each number before a stream's first event.
+// maxLast is the highest event number allowed in an export file. If a stream starts at number N, an import must first
+// write N filler events to preserve the numbering, so N needs a limit.
 const maxLast = 1 << 32
 
 func (r *State) state() (streamcopy.State, error) {

@@ -21,19 +21,19 @@ type Group struct {
 	Parked map[int64]*ParkedLink `json:"parked,omitempty"`
 }
 
-// group holds the state of one source group during a run.
+// group is a consumer group (a persistent subscription) that is being copied, with its state in the source.
 type group struct {
 	Group // its Handled and Parked fields stay nil; the fields below have that data
 
-	// The group's progress in $all or a projection's stream. A source server provides the checkpoint at, and an export
-	// file provides handled. Both are zero if the group is still at the start.
+	// How far the group has read in $all or a projection's stream. The first field is set when copying from a server,
+	// and the second when importing a file. Both are zero if the group is still at the start of its stream.
 	at      eventstore.Checkpoint
 	handled *handledSet
 
-	parked *parked // the group's parked messages, or nil
+	parked *parked // the messages that consumers failed to handle (dead letters); nil if there are none to copy
 	err    error   // why the group cannot be copied
 
-	mayHaveReplayed bool // replayed messages may be unfinished, and the source cannot confirm it
+	mayHaveReplayed bool // consumers may still be retrying parked messages, which the copy would lose
 }
 
 // hasProgress reports whether a group on $all or on a projection's stream is past the start.
@@ -47,8 +47,8 @@ func (g *Group) key() string { return groupKey(g.Stream, g.Name) }
 // groupStream returns the name of one of a group's own streams, such as its checkpoint stream.
 func groupStream(key, suffix string) string { return groupconfig.Prefix + key + suffix }
 
-// mayBeOfGroup reports whether a stream could belong to a selected group, going by its name. The name is ambiguous,
-// because both stream names and group names can contain the separator "::".
+// mayBeOfGroup reports whether name could be an internal stream, such as the checkpoint stream, of a group that is
+// being copied. Such names contain "STREAM::GROUP". Both parts can contain "::" too, so it tries every split.
 func (p *plan) mayBeOfGroup(name string) bool {
 	key, ok := strings.CutPrefix(name, groupconfig.Prefix)
 	for i := 0; ok && i < len(key); i++ {
@@ -59,7 +59,7 @@ func (p *plan) mayBeOfGroup(name string) bool {
 	return false
 }
 
-// wantsParked reports whether the named stream holds parked messages that this run should copy.
+// wantsParked reports whether the named stream holds a group's parked (failed) messages and is selected for copying.
 func (p *plan) wantsParked(name string) bool {
 	return p.copiesGroups && strings.HasSuffix(name, groupconfig.ParkedSuffix) && !scope.Matches(p.Select.Exclude, name) && p.mayBeOfGroup(name)
 }
@@ -101,8 +101,8 @@ func (p *plan) addGroup(g *group) {
 	}
 }
 
-// noteOrphan tells the user that a non-empty stream is not copied: it is named like a group's stream, but no group owns
-// it. Excluded streams, and the records that copies and workers write, are not reported.
+// noteOrphan warns the user that a stream is not copied, because it holds data of a consumer group that does not exist.
+// It stays silent about streams that the user has excluded, and about our own bookkeeping streams.
 func (p *plan) noteOrphan(name string) {
 	isRecord := strings.HasSuffix(name, groupconfig.CopiedSuffix) || strings.HasSuffix(name, groupconfig.WhereSuffix)
 	if isRecord || scope.Matches(p.Select.Exclude, name) {
@@ -115,7 +115,7 @@ func (p *plan) noteOrphan(name string) {
 	}
 }
 
-// fail records the first reason why the group is not copied. err may be nil.
+// fail marks the group as impossible to copy, and keeps the first error as the reason. A nil err does nothing.
 func (g *group) fail(err error) {
 	if g.err == nil {
 		g.err = err
@@ -127,8 +127,8 @@ func (p *plan) summarizeGroups(r *streamcopy.Report) {
 	for _, g := range p.groups {
 		switch {
 		case g.err != nil && p.InUse:
-			// This is only a note, so that streams can move with fewer permissions, or before the target runs
-			// projections.
+			// The target is already live, so report a failed group as a warning, not an error. That way, copying the
+			// streams succeeds even if the user may not create groups, or the target runs no projections yet.
 			r.Notes = append(r.Notes, fmt.Sprintf("%s: %v (%q)", noteGroupLeft, g.err, g.key()))
 		case g.err != nil:
 			r.Errors = append(r.Errors, fmt.Errorf("copy group %q of %q: %w", g.Name, g.Stream, g.err))
@@ -145,7 +145,8 @@ func (p *plan) summarizeGroups(r *streamcopy.Report) {
 	}
 }
 
-// groupsByStream returns the groups whose checkpoints need translation, as one list per stream. It omits failed groups.
+// groupsByStream returns the groups on streams whose positions differ between servers, such as $all. It returns one
+// list per stream, and omits the groups that cannot be copied.
 func (p *plan) groupsByStream() (lists [][]*group) {
 	list := make(map[string]int)
 	for _, g := range p.groups {

@@ -64,8 +64,8 @@ func (t *serverSink) copyOf(stream, name string) *groupCopy {
 	return t.copies[key]
 }
 
-// inspectGroups reads the target's state for each selected group that exists on either side. A group that was inspected
-// before is skipped, unless again is set.
+// inspectGroups finds out what the target server already has for each consumer group on the copied streams. This
+// includes groups that only the target has. It skips groups that it has inspected before, unless again is set.
 func (t *serverSink) inspectGroups(ctx context.Context, p *plan, again bool) error {
 	if t.copies == nil {
 		t.copies = make(map[string]*groupCopy)
@@ -112,7 +112,7 @@ func (t *serverSink) inspectGroups(ctx context.Context, p *plan, again bool) err
 	err = streamcopy.EachIndex(ctx, len(pending), func(ctx context.Context, i int) error {
 		g := sources[pending[i]]
 		if g == nil {
-			// Only the target has this group. If it cannot be read, it is left in place.
+			// Only the target has this group. Use a dummy, so that a rejected read does not fail the copy.
 			g = new(group)
 		}
 		return g.tolerate(t.inspectGroup(ctx, pending[i]))
@@ -128,7 +128,7 @@ func (t *serverSink) inspectGroups(ctx context.Context, p *plan, again bool) err
 	return err
 }
 
-// leftovers returns the target's state for the selected groups that do not exist in the source.
+// leftovers returns the consumer groups that we know of on the target server, but that the source does not have.
 func (t *serverSink) leftovers(p *plan) (list []*groupCopy) {
 	others := maps.Clone(t.copies)
 	for _, g := range p.groups {
@@ -141,8 +141,8 @@ func (t *serverSink) leftovers(p *plan) (list []*groupCopy) {
 	return list
 }
 
-// removes reports whether to delete a group, or its leftover streams, from the target because the source no longer has
-// the group. Only an unused group that an earlier run copied from the same source is deleted.
+// removes reports whether to delete a group, or its leftover streams, from the target now that the source no longer has
+// it. To be safe, we delete only a group that we copied from this same source, and that no consumer has used since.
 func (t *serverSink) removes(p *plan, c *groupCopy) bool {
 	fromSameSource := c.inspected && c.recorded && t.source != uuid.Nil && c.record.Source == t.source
 	if p.InUse || !fromSameSource || c.used(nil) {
@@ -290,8 +290,9 @@ func (t *serverSink) checkFilter(ctx context.Context, _ *plan, g *group) error {
 	})
 }
 
-// checkProjection checks whether the target's system projections will fill the group's stream as the source's do. It
-// may only add a note if the target does not report their state, or if the group can wait for them to start.
+// checkProjection checks that the target server runs the projection that fills the group's stream, configured as on the
+// source. A stopped projection is only a warning if the group can wait: it is at the start and has no parked messages.
+// So is a projection whose state is unknown, except in a dry run for a group that cannot wait.
 func (t *serverSink) checkProjection(ctx context.Context, p *plan, g *group) error {
 	if scope.KindOf(g.Stream).Treatment != scope.Projected {
 		return nil
@@ -312,7 +313,7 @@ func (t *serverSink) checkProjection(ctx context.Context, p *plan, g *group) err
 	switch state := t.RunsProjection(ctx, p.Plan, definition); {
 	case state == streamcopy.Running:
 	case state == streamcopy.PerhapsRunning && p.DryRun && !canWait:
-		// A real run sees whether links appear after its first writes, but a dry run writes nothing.
+		// A real copy finds out whether the projection runs by watching it react to writes. A dry run writes nothing.
 		return fmt.Errorf("the copy fails unless projection %s is running on the target, which the target does not report; "+
 			"connect to it with kurrentdb://, or exclude %s", name, g.Stream)
 	case state == streamcopy.PerhapsRunning:
@@ -326,8 +327,8 @@ func (t *serverSink) checkProjection(ctx context.Context, p *plan, g *group) err
 	return nil
 }
 
-// metadataLinks is the event type stream for metadata events. Its links are unusual: they name the stream that the
-// metadata belongs to, rather than the metadata event.
+// metadataLinks is the stream in which the server lists all metadata events. Unlike in other such lists, an entry
+// points to the stream that the metadata describes, not to the event itself.
 const metadataLinks = scope.TypePrefix + streammeta.EventType
 
 // projectionOf returns the name of the stream that defines the projection behind a $ce- or $et- stream.

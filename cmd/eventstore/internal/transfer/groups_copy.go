@@ -17,26 +17,26 @@ import (
 	"github.com/goeventstore/eventstore/persistent"
 )
 
-// groupCopy is the target server's state for one group name. Its streams can exist even if the group does not.
+// groupCopy is what the target server has stored for one consumer group. Even a deleted group can leave data there.
 type groupCopy struct {
 	stream, name string
 
 	group         *groupconfig.Group // nil if the target has no such group
 	hasCheckpoint bool               // the target has a stored checkpoint for the group
-	// moved is true if the checkpoint is past the group's start. With some settings, a server stores a checkpoint even
-	// though the group has made no progress.
+	// moved is true if the checkpoint is past the group's start. Merely having a checkpoint does not prove this,
+	// because some settings make a server store one before the group has handled anything.
 	moved     bool
 	parked    *parked
 	record    copyRecord
-	recorded  bool // this or an earlier run has written record to the target
+	recorded  bool // the record field has been saved on the target server, now or by an earlier copy
 	inspected bool
 
-	stored  *parked // the source's parked messages, as last copied to the target
-	changes [2]int  // the change counters of stored and of parked after that copy
+	stored  *parked // the source's list of parked messages that we last copied; used to skip a repeat
+	changes [2]int  // how often the source's and the target's parked messages had changed when we last synced them
 }
 
-// copyRecord describes what a copy did to a group on the target. A run appends it to the group's "-copied" stream
-// before each change, so that a later run can distinguish these changes from the changes of users and consumers.
+// copyRecord is a log entry that we write to the target server before we change a consumer group there. If the copy is
+// run again, the entry lets it tell our own changes from those that users and consumers have made.
 type copyRecord struct {
 	Source       uuid.UUID `json:"source,omitzero"` // the ID of the first event in the source's $all; zero for a file
 	Starts       []string  `json:"starts"`          // the group's start position before and after the change
@@ -51,7 +51,7 @@ func (c *groupCopy) streamOf(suffix string) string {
 	return groupStream(groupKey(c.stream, c.name), suffix)
 }
 
-// inspectGroup reads a group's parked messages, checkpoint, copy record and consumer activity from the target into c.
+// inspectGroup reads the current state of one consumer group from the target server into c.
 func (t *serverSink) inspectGroup(ctx context.Context, c *groupCopy) error {
 	reads := []func(context.Context) error{
 		func(ctx context.Context) error {
@@ -99,21 +99,21 @@ func (t *serverSink) writeRecord(ctx context.Context, c *groupCopy) error {
 	return err
 }
 
-// createdByCopy reports whether the group on the target was created by this or an earlier copy.
+// createdByCopy reports whether this tool, rather than a user, set up the group on the target server.
 func (c *groupCopy) createdByCopy() bool {
 	return c.group != nil && slices.Contains(c.record.Starts, c.group.From.String())
 }
 
-// used reports whether consumers have used the group on the target, going by its checkpoint and parked messages.
+// used reports whether consumers have worked with the target's group, judging by its checkpoint and parked messages.
 func (c *groupCopy) used(source *parked) bool {
-	// A filtered group advances its checkpoint even without consumers, so its checkpoint alone proves nothing.
+	// A moved checkpoint shows use. But a filtered group moves it by itself, so also ask whether it had consumers.
 	if c.group != nil && c.moved && (c.group.Filter == nil || c.group.Busy) {
 		return true
 	}
 
 	k := c.parked
 	if first := streamcopy.RulesOf(k.Metadata).TruncateBefore; c.group != nil && !k.Soft && !k.Copied && first > c.record.FirstParked {
-		return true // a replay has truncated the parked messages
+		return true // someone has replayed parked messages, which removes them from the front of the stream
 	}
 
 	unrecorded := k.messages[k.find(c.record.LastParked+1):]
@@ -121,7 +121,8 @@ func (c *groupCopy) used(source *parked) bool {
 		return len(unrecorded) > 0
 	}
 
-	// Earlier releases wrote no copy record. They kept the event numbers, so compare each message with the source's.
+	// Older versions of this tool did not record which messages they copied. So compare each message with the one that
+	// has the same number in the source. If they differ, a consumer on the target has parked it.
 	return slices.ContainsFunc(unrecorded, func(m *message) bool {
 		i := source.find(m.number)
 		return i == len(source.messages) || source.messages[i].ID != m.ID
@@ -136,7 +137,7 @@ func (g *group) forTarget() groupconfig.Settings {
 		s.MessageTimeout = math.MaxInt32
 	}
 	s.Strategy = cmp.Or(s.Strategy, string(persistent.StrategyDispatchToSingle))
-	// A filtered group must not resolve links. Otherwise, the server redelivers each new event once per link to it.
+	// Don't resolve links in a filtered group. Otherwise, each link to an event would deliver that event once more.
 	s.ResolveLinks = s.ResolveLinks && g.Where == nil
 	return s
 }
@@ -146,13 +147,13 @@ func (c *groupCopy) equals(g *group) bool {
 	return (c.group.Settings == g.forTarget() || c.group.Settings == g.Settings) && c.group.Filter.String() == g.Where.String()
 }
 
-// action is what a run does on the target for one group of the source.
+// action says what to do on the target server in order to copy one consumer group.
 type action int
 
 const (
 	create  action = iota // create the group, or update it if it exists
-	replace               // delete the group and recreate it, because an update cannot make the change
-	keep                  // leave the group unchanged, because consumers or applications use it
+	replace               // delete and recreate the group, for changes that servers cannot apply in place
+	keep                  // leave the target server's group as it is, because it may already be in use
 )
 
 // decide chooses whether to create, replace or keep a group on the target. It returns an error if the target's state
@@ -169,8 +170,8 @@ func (t *serverSink) decide(p *plan, c *groupCopy, g *group) (action, error) {
 		return create, nil
 	}
 
-	// Find out whether an update would fail to make the group match. A server ignores a new start position once the
-	// group has a checkpoint, and a filtered group can store a checkpoint at any time.
+	// Find out whether the group must be recreated rather than updated. A server ignores a new start position once the
+	// group has a checkpoint. A filtered group saves checkpoints even without consumers, so it may get one any moment.
 	mayIgnoreStart := c.hasCheckpoint || (g.Where != nil && c.createdByCopy())
 	filterDiffers := c.group.Filter.String() != g.Where.String()
 	cannotSetStrategy := g.Strategy == pinnedByCorrelation && !t.Client.Transport().Protocol().UpdatesAnyStrategy
@@ -193,7 +194,7 @@ func (t *serverSink) decide(p *plan, c *groupCopy, g *group) (action, error) {
 	return keep, nil
 }
 
-// hasParkedOf reports whether the target has, or once had, the last message that g parked in the source.
+// hasParkedOf reports whether the source group's newest parked message was ever copied to the target server.
 func (c *groupCopy) hasParkedOf(g *group) bool {
 	if g.parked == nil || len(g.parked.messages) == 0 {
 		return true

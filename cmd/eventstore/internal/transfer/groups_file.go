@@ -21,7 +21,7 @@ type GroupPart struct {
 	Parked  map[int64]*ParkedLink `json:"parked,omitempty"`
 }
 
-// partSize is the maximum size in bytes of one line of a group in an export file. A larger group takes several lines.
+// partSize is the maximum line length, in bytes, for a consumer group in an export file. Larger groups are split.
 const partSize = 32 << 20
 
 // addGroups writes all groups to the export file, each preceded by its parked messages.
@@ -44,7 +44,7 @@ func (t *fileSink) addGroups(ctx context.Context, p *plan) error {
 			return fmt.Errorf("%w: groups on %s need a server as the source or the target", errors.ErrUnsupported, list[0].Stream)
 		}
 
-		// Sort the groups by checkpoint, so that one pass over the stream serves all of them.
+		// Sort the groups by checkpoint, so that the read for each group can continue where the previous one stopped.
 		slices.SortStableFunc(list, func(a, b *group) int { return compareCheckpoints(a.at, b.at) })
 		source := newCursor(from.Server, list[0].Stream, eventstore.Start)
 		tracker := newRefTracker(&p.Select)
@@ -144,7 +144,7 @@ func (t *fileSink) addParked(g *group) error {
 		return nil
 	}
 
-	first := k.Last + 1 - int64(len(k.messages)) // the numbers of a stream in a file have no gaps
+	first := k.Last + 1 - int64(len(k.messages)) // renumber the messages, because export files allow no gaps
 	r := &State{Stream: groupStream(g.key(), groupconfig.ParkedSuffix), First: first, Last: k.Last, LastID: k.LastID}
 	r.MetadataBase64 = k.metadataTruncatedBefore(first)
 	if utf8.Valid(r.MetadataBase64) {
@@ -176,13 +176,13 @@ func (t *fileSink) addParked(g *group) error {
 	return nil
 }
 
-// fileGroups collects the groups of a file.
+// fileGroups accumulates the consumer groups that we find while reading an export file.
 type fileGroups struct {
 	groups []*group
 	parked map[string]*parked
 }
 
-// add collects r if it is a record of a group or of its parked messages, and reports whether it was.
+// add takes one line of an export file. If the line is about a consumer group, add stores it and returns true.
 func (f *fileGroups) add(p *plan, r *Record) bool {
 	switch {
 	case r.State != nil && scope.KindOf(r.State.Stream).Treatment == scope.OfGroups:
@@ -218,7 +218,7 @@ func (f *fileGroups) add(p *plan, r *Record) bool {
 	return true
 }
 
-// extend adds the handled events and parked links from one line of an export file to the group.
+// extend merges one line of an export file into the group. A large group's data is spread over several lines.
 func (g *group) extend(p *plan, part *GroupPart) {
 	if part.Handled != nil && p.copiesGroups && p.Select.HasGroupsOf(g.Stream) {
 		if g.handled == nil {

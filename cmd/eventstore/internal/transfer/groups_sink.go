@@ -35,11 +35,11 @@ type serverSink struct {
 	copies       map[string]*groupCopy  // the target's state for each group, by group key
 	translators  map[string]*translator // the checkpoint translator for each stream name
 	source       uuid.UUID              // identifies the source server: the ID of its first event in $all
-	checkResults map[string]error       // cached results of checks against the target
+	checkResults map[string]error       // caches permission and filter checks, by a key such as "write STREAM"
 }
 
 func (t *serverSink) Check(ctx context.Context, streams *streamcopy.Plan) error {
-	// The stream check has already rejected a read-only client, so its groups need no check.
+	// Skip the group checks for a read-only client. ServerSink.Check returns nil then, but has recorded the problem.
 	if err := t.ServerSink.Check(ctx, streams); err != nil || t.Client.Transport().ReadOnly() {
 		return err
 	}
@@ -72,12 +72,12 @@ func (t *serverSink) BetweenRounds(ctx context.Context, _ *streamcopy.Plan) erro
 		return err
 	}
 	if !p.InUse && slices.ContainsFunc(p.groups, func(g *group) bool { return g.err != nil }) {
-		return streamcopy.ErrIncomplete // fail now, before the user stops the writers for the last round
+		return streamcopy.ErrIncomplete // fail early, before the user takes applications down to finish the copy
 	}
 	return nil
 }
 
-// addGroups creates, updates and deletes groups on the target to match the source. It runs after the last round.
+// addGroups makes the target server's consumer groups match the source's. It runs after all events have been copied.
 func (t *serverSink) addGroups(ctx context.Context, p *plan) error {
 	if len(p.groups)+len(t.copies) == 0 {
 		return nil
@@ -139,8 +139,8 @@ func (t *serverSink) eachGroup(ctx context.Context, p *plan, f func(context.Cont
 	return err
 }
 
-// prepareGroups translates the groups' checkpoints and stores their parked messages on the target. It returns the start
-// positions of the groups on $all and on projection streams.
+// prepareGroups copies the groups' parked messages to the target server, and works out where each group resumes there.
+// The result omits groups on ordinary streams, because their event numbers are the same on both servers.
 func (t *serverSink) prepareGroups(ctx context.Context, p *plan, last bool) (map[*group]groupStart, error) {
 	starts := t.findStarts(ctx, p, last)
 	t.translateLinks(ctx, p, last)
@@ -165,7 +165,7 @@ func (t *serverSink) prepareGroups(ctx context.Context, p *plan, last bool) (map
 	})
 }
 
-// storeGroup creates or updates a group on the target, so that it resumes where the source's group stopped.
+// storeGroup writes a consumer group to the target server, set to resume at the point where the original stopped.
 func (t *serverSink) storeGroup(ctx context.Context, g *group, c *groupCopy, translated eventstore.Checkpoint) error {
 	start, err := t.startAt(ctx, g, c, translated)
 	if err != nil {
@@ -198,7 +198,7 @@ func (t *serverSink) storeGroup(ctx context.Context, g *group, c *groupCopy, tra
 	return groupconfig.Send(ctx, t.Client, groupconfig.Change(command, &settings, start, where), conflict, t.CallOptions())
 }
 
-// startAt returns a group's start position in the form that servers store: either Start or the first event to deliver.
+// startAt returns where a group should start. Servers expect the first event to deliver, not the last one handled.
 func (t *serverSink) startAt(ctx context.Context, g *group, c *groupCopy, translated eventstore.Checkpoint) (start eventstore.Checkpoint, err error) {
 	if g.Stream != eventstore.AllStreams {
 		next := g.Next
@@ -218,7 +218,7 @@ func (t *serverSink) startAt(ctx context.Context, g *group, c *groupCopy, transl
 			return start, fmt.Errorf("$all of the target has no event %v", translated)
 		}
 
-		// A group cannot start after the last event of $all, so write an event at which it can start.
+		// A group's start must be an existing event, but none follows the checkpoint yet. Write one, and retry.
 		if err := t.writeRecord(ctx, c); err != nil {
 			return start, err
 		}

@@ -30,17 +30,17 @@ func FromServer(s streamcopy.Server) Source {
 	}
 }
 
-// serverSource reads streams and groups from a source server. No group may be ahead of the copied events, so it takes
-// checkpoints and parked messages from the same part of the log as the events, or reads them earlier.
+// serverSource reads streams and consumer groups from the server that is being copied. It never takes a group's state
+// from a later moment than the events. Otherwise, a checkpoint could point to an event that was not copied.
 type serverSource struct {
 	*streamcopy.ServerSource
 
 	plan    *plan
-	lists   map[string][]*listedGroup      // the current groups, by the name of the stream that lists them
-	streams map[string]*sourceStream       // the groups' own streams, such as checkpoints, by name
-	repeats map[eventRef]streamcopy.Repeat // the event numbers that occur more than once in $all
+	lists   map[string][]*listedGroup      // the current groups, by the system stream in which the server saves them
+	streams map[string]*sourceStream       // the streams that hold a group's checkpoint or parked messages, by name
+	repeats map[eventRef]streamcopy.Repeat // event numbers that one stream used twice, after an interrupted append
 
-	listsRead map[string]int64 // the last event number of each group list when readHidden ran
+	listsRead map[string]int64 // the last version read of each list of groups, to detect groups created since then
 }
 
 func (f *serverSource) FindChanges(ctx context.Context, streams *streamcopy.Plan) error {
@@ -60,25 +60,25 @@ type listedGroup struct {
 	*creation
 }
 
-// creation records when a group first appeared in the server's list of groups. A group that was created to start at the
-// end of its stream resumes from this point if it has no checkpoint.
+// creation records when a consumer group was created. Say a group was told to start at the end of its stream. Until it
+// saves a checkpoint, only its time of creation tells us where that end was.
 type creation struct {
-	number   int64               // the event number of the first list that has the group
-	position eventstore.Position // the position of that list in $all
-	next     int64               // the next event number of the group's stream at that time, or -1 if unknown
+	number   int64               // the version of the server's list of groups in which the group first appeared
+	position eventstore.Position // the position in $all at which the group was created
+	next     int64               // the stream's next event number when the group was created, or -1 if unknown
 }
 
-// sourceStream is the state of one of a group's own streams in the source, such as its checkpoint stream.
+// sourceStream describes a stream in which the source server keeps a group's checkpoint or its parked messages.
 type sourceStream struct {
-	parked // holds messages only if the run copies them
+	parked // the group's parked messages, which we load only if they are to be copied
 
-	checkpoint string              // the data of the last event, or "" if that event is not a checkpoint
+	checkpoint string              // the group's latest saved checkpoint, unparsed, or "" if there is none
 	position   eventstore.Position // the position of the last event, or zero if unknown
 	err        error               // why the stream cannot be read
 }
 
-// isHidden reports whether servers omit the stream from $all. They omit the checkpoints and parked messages of groups
-// on $all.
+// isHidden reports whether a stream's events are left out of $all. That is the case for the checkpoints and parked
+// messages of consumer groups that subscribe to $all.
 func isHidden(name string) bool {
 	return strings.HasPrefix(name, groupconfig.Prefix+groupKey(eventstore.AllStreams, "")) &&
 		(strings.HasSuffix(name, groupconfig.CheckpointSuffix) || strings.HasSuffix(name, groupconfig.ParkedSuffix))
@@ -101,8 +101,8 @@ func (s *sourceStream) setCheckpoint(r *eventstore.ResolvedEvent) {
 	}
 }
 
-// readHidden reads the checkpoints and parked messages that servers omit from $all. It must run before the scan fixes
-// the end of the round, so that no group is ahead of the copied events.
+// readHidden reads the checkpoints and parked messages that a scan of $all does not show. Call it before choosing how
+// far to copy the log. Otherwise, a checkpoint could point past the last copied event.
 func (f *serverSource) readHidden(ctx context.Context, p *plan) error {
 	startsWithAll := func(name string) bool { return strings.HasPrefix(name, eventstore.AllStreams) }
 	maySelectAll := p.Select.All() || startsWithAll(p.Select.Category) || slices.ContainsFunc(p.Select.Streams, startsWithAll)
@@ -181,8 +181,8 @@ func (f *serverSource) recordGroupEvent(p *plan, r *eventstore.ResolvedEvent) er
 	return nil
 }
 
-// listGroups records a new version of the server's group list. Groups that were already listed keep their creation
-// point.
+// listGroups updates our list of consumer groups from r, an event in which the server saved its complete list. For each
+// new group, it also records when the group was created.
 func (f *serverSource) listGroups(p *plan, r *eventstore.ResolvedEvent) error {
 	stored, err := groupconfig.Decode(r.Event)
 	if err != nil {
@@ -211,7 +211,7 @@ func (f *serverSource) listGroups(p *plan, r *eventstore.ResolvedEvent) error {
 	return nil
 }
 
-// collectGroups rebuilds the plan's groups from what the scan of the source has found.
+// collectGroups rebuilds p.groups, the consumer groups to copy, from what we have read from the source server so far.
 func (f *serverSource) collectGroups(ctx context.Context, p *plan) error {
 	f.saveRepeats(p)
 
@@ -253,8 +253,8 @@ func (f *serverSource) collectGroups(ctx context.Context, p *plan) error {
 	return f.readLinks(ctx, p)
 }
 
-// checkReplayed marks a group as failed if it has unfinished replayed messages, because a copy would lose them. If the
-// source cannot report whether they are finished, the group gets a note instead.
+// checkReplayed refuses to copy a group whose consumers are still retrying parked messages. These have already left the
+// parked stream, so the copy would lose them. If the server cannot tell us, the user only gets a warning.
 func (f *serverSource) checkReplayed(ctx context.Context, g *group) error {
 	if g.parked == nil || g.parked.FirstByRules() <= 0 {
 		return nil
@@ -278,7 +278,7 @@ func (f *serverSource) checkReplayed(ctx context.Context, g *group) error {
 	return infoErr
 }
 
-// newGroup builds a group from its list entry, and adds its checkpoint and parked messages in the source.
+// newGroup combines a consumer group's settings with the checkpoint and parked messages read from the source server.
 func (f *serverSource) newGroup(p *plan, list string, l *listedGroup) *group {
 	g := &group{Group: Group{Settings: l.Settings, Where: l.Filter}, at: l.From}
 	if l.Err != nil {
@@ -292,7 +292,7 @@ func (f *serverSource) newGroup(p *plan, list string, l *listedGroup) *group {
 	case !read:
 		g.fail(fmt.Errorf("read its checkpoint: %w; connect to the source as an admin", eventstore.ErrAccessDenied))
 	case l.number > last:
-		// The group was created after readHidden ran, so the data read there may belong to an older group of this name.
+		// We read the checkpoint before this group was created. Ignore it, as it may be from an older group.
 		return g
 	case s != nil && s.err != nil:
 		g.fail(fmt.Errorf("read its checkpoint and its parked messages: %w", s.err))
@@ -305,7 +305,7 @@ func (f *serverSource) newGroup(p *plan, list string, l *listedGroup) *group {
 	if s == nil || s.checkpoint == "" {
 		return g
 	}
-	if !isHidden(name) && s.FirstByRules() > s.Last { // the stream's metadata hides the checkpoint
+	if !isHidden(name) && s.FirstByRules() > s.Last { // the checkpoint's stream was truncated or deleted
 		return g
 	}
 
@@ -316,7 +316,8 @@ func (f *serverSource) newGroup(p *plan, list string, l *listedGroup) *group {
 	}
 
 	if position, inLog := at.Position(); err == nil && inLog {
-		// A filtered group can checkpoint at an event that $all omits, so allow a position past the visible end.
+		// Reject a checkpoint beyond the end of the log, but leave some slack. The log can end with internal events
+		// that reads do not return, and a filtered group can save its checkpoint at one of those.
 		end := max(p.UpTo.Commit, s.position.Commit)
 		if s.position.Commit == 0 {
 			end += hiddenTail
@@ -338,8 +339,8 @@ func storedCheckpoint(data string) (eventstore.Checkpoint, error) {
 	return ParseCheckpoint(data)
 }
 
-// hiddenTail is how many bytes a checkpoint may lie past the last visible event of $all, because the log can end with
-// events that $all omits. It applies only if the server does not report their positions.
+// hiddenTail is our allowance, in bytes, for internal events at the end of the log, which reads do not return. If the
+// true end is unknown, we accept a checkpoint up to this far beyond the last event that we can read.
 const hiddenTail = 64 << 20
 
 func badCheckpoint(g *group, err error) error {
@@ -349,8 +350,8 @@ func badCheckpoint(g *group, err error) error {
 	return fmt.Errorf("%w; delete the group in the source, or exclude %s", err, g.Stream)
 }
 
-// resolveStart works out exactly where a group resumes in the source. It replaces an End checkpoint with the point at
-// which the group was created. For a stream that keeps its event numbers, it stores the result in g.Next.
+// resolveStart works out exactly where a consumer group resumes on the source server. For example, "start at the end"
+// means the end when the group was created. The result goes into g.Next for an ordinary stream, or else into g.at.
 func (f *serverSource) resolveStart(ctx context.Context, p *plan, g *group, l *listedGroup) error {
 	number, _ := g.at.Number()
 	switch {
@@ -364,7 +365,7 @@ func (f *serverSource) resolveStart(ctx context.Context, p *plan, g *group, l *l
 		if g.at.IsEnd() {
 			g.Next = l.next
 		} else if s := p.ByName[g.Stream]; s != nil && s.From.Hard && number >= math.MaxInt32 {
-			g.Next = s.From.Last + 1 // the group has handled the hard delete
+			g.Next = s.From.Last + 1 // a hard delete has a huge event number, so resume after the last real event
 		} else if g.at.Exclusive() && number < math.MaxInt64 {
 			g.Next++
 		}
@@ -391,8 +392,8 @@ func (f *serverSource) resolveStart(ctx context.Context, p *plan, g *group, l *l
 	return nil
 }
 
-// firstLinkAfter searches a projection's stream for the first link whose original event comes after a position in $all,
-// and returns the link's number. A link without a position counts as later.
+// firstLinkAfter searches a stream of links for the first one that points to an event after the given position in $all.
+// It returns that link's number. If a link does not record its event's position, we assume that it is after.
 func (f *serverSource) firstLinkAfter(ctx context.Context, stream string, at eventstore.Position) (int64, error) {
 	page, err := f.Page(ctx, stream, eventstore.End, 1, eventstore.Backward())
 	low, high := int64(0), page.Last+1
@@ -414,7 +415,7 @@ func (f *serverSource) firstLinkAfter(ctx context.Context, stream string, at eve
 	return low, err
 }
 
-// saveRepeats saves the event numbers that occur more than once in this round's part of $all, for use in later rounds.
+// saveRepeats remembers which event numbers a stream has used twice, as can happen after an interrupted append.
 func (f *serverSource) saveRepeats(p *plan) {
 	for _, s := range p.Round {
 		for number, repeat := range s.Repeats {
@@ -423,8 +424,8 @@ func (f *serverSource) saveRepeats(p *plan) {
 	}
 }
 
-// isFromInterruptedAppend reports whether e, or the event that it links to, was left behind by an interrupted append.
-// Such an event is in $all but not in its stream, so it is not copied.
+// isFromInterruptedAppend reports whether e, or the event it links to, is left over from a failed append. If a leader
+// fails in mid-append, the first events can stay in $all without joining their stream. We do not copy those.
 func (f *serverSource) isFromInterruptedAppend(p *plan, e *entry, ref eventRef) bool {
 	s := p.ByName[ref.stream]
 	if ref.kind != refEvent || s == nil || !s.Known || s.From.Hard {

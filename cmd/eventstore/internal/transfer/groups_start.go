@@ -12,22 +12,21 @@ import (
 	"github.com/goeventstore/eventstore/internal/app/streamcopy"
 )
 
-// waitForProjection retries f while it returns errBehind, to give the target's projection time to catch up.
+// waitForProjection retries f while it fails because the target server has not yet filled the projected stream.
 func (t *serverSink) waitForProjection(ctx context.Context, p *plan, stream string, last bool, f func() error) error {
 	wait := projectionWait{target: t.Server, stream: stream, inUse: p.InUse}
 	if last || t.Projections[projectionOf(stream)] != streamcopy.Running {
 		return wait.retry(ctx, projectionTimeout, f)
 	}
 
-	// The projection is running and can catch up in a later round, so wait only briefly and accept that it lags.
+	// This step will run again later in the copy, so wait only briefly, and don't fail if the projection still lags.
 	if err := wait.retry(ctx, time.Second, f); !errors.Is(err, errBehind) {
 		return err
 	}
 	return nil
 }
 
-// needsTranslation reports whether this round should translate the checkpoint of a group on $all or a projection's
-// stream.
+// needsTranslation reports whether to work out now where consumer group g should resume on the target server.
 func (t *serverSink) needsTranslation(p *plan, g *group, last bool) bool {
 	what, _ := t.decide(p, t.copies[g.key()], g)
 	switch {
@@ -39,11 +38,12 @@ func (t *serverSink) needsTranslation(p *plan, g *group, last bool) bool {
 		return false
 	}
 
-	// The group may save its first checkpoint during the downtime, so keep the translator up to date if possible.
+	// The group has no checkpoint yet, but may save one at the last moment. Do the slow preparation for that now.
+	// Otherwise, it would happen at the end of the copy, while the applications are stopped.
 	return g.Stream == eventstore.AllStreams || t.Projections[projectionOf(g.Stream)] == streamcopy.Running
 }
 
-// findStarts translates each group's checkpoint to its start on the target. Groups on the same stream share one read.
+// findStarts works out where the groups on $all or on a projection's stream should resume on the target server.
 func (t *serverSink) findStarts(ctx context.Context, p *plan, last bool) map[*group]groupStart {
 	from, isServer := p.From.(*serverSource)
 	var lists [][]*group
@@ -81,7 +81,8 @@ func (t *serverSink) findStarts(ctx context.Context, p *plan, last bool) map[*gr
 	return starts
 }
 
-// translateStarts returns where groups from a source server start on the target. All must be on the same stream.
+// translateStarts converts each consumer group's checkpoint on the source server to the matching one on the target
+// server. The groups must all subscribe to the same stream.
 func (t *serverSink) translateStarts(ctx context.Context, p *plan, groups []*group, last bool) ([]groupStart, error) {
 	stream := groups[0].Stream
 	x := t.translators[stream]
@@ -104,7 +105,8 @@ func (t *serverSink) translateStarts(ctx context.Context, p *plan, groups []*gro
 	return starts, err
 }
 
-// searchStarts returns where groups from an export file start on the target. All must be on the same stream.
+// searchStarts finds where each consumer group from an export file should resume. It searches the target server
+// for the events that the group has handled. The groups must all subscribe to the same stream.
 func (t *serverSink) searchStarts(ctx context.Context, p *plan, groups []*group, last bool) ([]groupStart, error) {
 	stream := groups[0].Stream
 	x := newSearch(t.Server, &p.Select, stream, p.names)
@@ -142,7 +144,8 @@ func (t *serverSink) searchStarts(ctx context.Context, p *plan, groups []*group,
 	return starts, err
 }
 
-// translateLinks redirects parked messages that point into a projection's stream, whose numbers differ on the target.
+// translateLinks corrects the event numbers in parked (dead-lettered) messages. Such a message refers to an event by
+// its number. In a stream that a projection writes, that number can be different on the target server.
 func (t *serverSink) translateLinks(ctx context.Context, p *plan, last bool) {
 	var streams []string
 	links := make(map[string][]*rawLink)

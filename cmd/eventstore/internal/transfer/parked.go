@@ -14,7 +14,7 @@ import (
 	"github.com/goeventstore/eventstore/internal/protocol/streammeta"
 )
 
-// parked is the state of a group's stream of parked messages, in either the source or the target.
+// parked tracks the stream in which a consumer group keeps the messages that it failed to process.
 type parked struct {
 	streamcopy.State
 
@@ -28,16 +28,17 @@ type message struct {
 
 	number  int64
 	created time.Time
-	raw     *rawLink // set if the message points into a projection's stream
+	raw     *rawLink // nil unless the message refers to a stream that a projection writes
 }
 
-// rawLink is a parked message's pointer into a projection's stream. It needs translation, because that stream has
-// different event numbers on the target. Groups that do not resolve links park such messages.
+// rawLink is a parked (dead-lettered) message's reference to an entry in a projection's stream, such as 7@$ce-order.
+// The target server numbers these entries differently, so the reference must be rewritten when it is copied.
+// Groups that do not resolve links park such messages.
 type rawLink struct {
 	stream string
 	number int64
-	to     *ParkedLink // the projection's link that the message points to, or nil if unknown
-	copied []byte      // the message's data for the target, or nil until it has been translated
+	to     *ParkedLink // the contents of the entry at this stream and number, or nil if unknown
+	copied []byte      // the rewritten reference for the target server, or nil if not yet known
 }
 
 // ParkedLink is the projection's link that a parked message points to. It is empty if the source no longer has the
@@ -49,11 +50,11 @@ type ParkedLink struct {
 
 func newParked() *parked { return &parked{State: streamcopy.NoStream} }
 
-// add applies the next event of the parked stream or of its metadata stream.
+// add updates the list of parked (dead-lettered) messages with the next event or metadata change of their stream.
 func (k *parked) add(e *eventstore.Event, isMetadata bool) {
 	k.changes++
 	if !isMetadata && !streamcopy.IsTombstone(e) {
-		// Drop any messages from this number on. They were left in $all by an interrupted append.
+		// If e reuses an event number, drop the messages from that number on. They came from an append that failed.
 		k.messages = k.messages[:k.find(e.Number)]
 		if e.Type != scope.FillerType {
 			k.messages = append(k.messages, newMessage(e))
@@ -128,7 +129,7 @@ func (k *parked) read(ctx context.Context, s streamcopy.Server, name string) err
 		return err
 	}
 	if e := metadata.Event; e != nil && e.Version() != k.Version {
-		k.Soft = false // versions may have been skipped, so only the newest metadata counts
+		k.Soft = false // we may have missed metadata changes, so forget whether the stream was soft-deleted
 		k.add(e, true)
 	}
 
@@ -137,7 +138,8 @@ func (k *parked) read(ctx context.Context, s streamcopy.Server, name string) err
 		return true
 	})
 
-	// If $tb hides events that were never read, ask the server for the last event number.
+	// Ask the server where the stream ends if it was truncated past the last event that we saw. Reads skip truncated
+	// events, so k.Last may be too low.
 	if truncated := streamcopy.RulesOf(k.Metadata).TruncateBefore; err == nil && !k.Soft && truncated > k.Last+1 {
 		var page eventstore.Page
 		page, err = s.Page(ctx, name, eventstore.End, 1, eventstore.Backward())

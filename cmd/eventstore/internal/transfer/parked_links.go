@@ -12,11 +12,12 @@ import (
 	"github.com/goeventstore/eventstore/internal/app/streamcopy/scope"
 )
 
-// missingEventNumber is an event number that no stream reaches. A copied message points to it if its original link is
-// gone.
+// missingEventNumber is an event number that no stream reaches. We use it to copy a broken link, so that the link stays
+// broken on the target server.
 const missingEventNumber = math.MaxInt32 - 1
 
-// rawLinks returns the parked links into projection streams for which lacks returns true. It skips failed groups.
+// rawLinks collects the rawLink of each parked (dead-lettered) message, if the function lacks returns true for it. It
+// skips consumer groups that could not be copied.
 func (p *plan) rawLinks(lacks func(*rawLink) bool) (links []*rawLink) {
 	for _, g := range p.groups {
 		if g.err != nil || g.parked == nil {
@@ -31,7 +32,8 @@ func (p *plan) rawLinks(lacks func(*rawLink) bool) (links []*rawLink) {
 	return links
 }
 
-// readLinks fetches the projection links that parked messages point to, so that they can be found on the target.
+// readLinks looks up which original event each parked (dead-lettered) message stands for. Some messages only name an
+// entry in a projection's stream, and that entry can have another number on the target server.
 func (f *serverSource) readLinks(ctx context.Context, p *plan) error {
 	links := p.rawLinks(func(l *rawLink) bool { return l.to == nil })
 	return streamcopy.EachIndex(ctx, len(links), func(ctx context.Context, i int) error {
@@ -52,8 +54,8 @@ func (f *serverSource) readLinks(ctx context.Context, p *plan) error {
 	})
 }
 
-// findLinks translates parked messages that point into one projection's stream. Each message is redirected to the
-// target's link for the same event.
+// findLinks gives each of links the event number that is right for the target server. It searches that server's
+// version of the projection's stream for the entry that stands for the same original event.
 func (t *serverSink) findLinks(ctx context.Context, p *plan, stream string, links []*rawLink) error {
 	refs := newRefTracker(&p.Select)
 	refOf := func(l *rawLink) eventRef {
@@ -63,7 +65,8 @@ func (t *serverSink) findLinks(ctx context.Context, p *plan, stream string, link
 	wanted := make(map[eventRef][]*rawLink)
 	for _, l := range links {
 		ref := refOf(l)
-		replayable := p.copies(ref) || ref.isOptional() // an event hidden by metadata cannot be replayed
+		// Search only for events that the target may have. Deleted or expired events are not copied.
+		replayable := p.copies(ref) || ref.isOptional()
 		if l.copied == nil && replayable {
 			wanted[ref] = append(wanted[ref], l)
 		}
@@ -100,14 +103,14 @@ func (t *serverSink) findLinks(ctx context.Context, p *plan, stream string, link
 		case l.to.Data == "":
 			l.copied = fmt.Appendf(nil, "%d@%s", missingEventNumber, stream)
 		default:
-			// The target has no such link, so point to the event itself, as a group that resolves links does.
+			// The target's projection has no entry for this event, so make the message refer to the event itself.
 			l.copied = []byte(l.to.Data)
 		}
 	}
 	return nil
 }
 
-// copy returns the message as it should be written to the target, with its link translated if necessary.
+// copy returns the message in the form in which it must be written to the target server.
 func (m *message) copy() eventstore.EventData {
 	e := m.EventData
 	if m.raw != nil && m.raw.copied != nil {

@@ -34,8 +34,8 @@ func overlap(copied, source []*message) int {
 	return len(copied) - i
 }
 
-// storeParked makes a group's parked messages on the target match the source's. It hides any other messages by
-// truncating the stream, as a replay does.
+// storeParked copies a consumer group's parked (dead-lettered) messages to the target server. If the target
+// has messages that the source does not, it removes them by truncating their stream.
 func (t *serverSink) storeParked(ctx context.Context, p *plan, c *groupCopy, source *parked) error {
 	if source == nil {
 		source = newParked()
@@ -53,7 +53,7 @@ func (t *serverSink) storeParked(ctx context.Context, p *plan, c *groupCopy, sou
 		}
 	}
 
-	// The messages keep their event numbers, unless the target has already used those numbers.
+	// Give the copied messages the same event numbers as in the source, or the next free ones if those are taken.
 	first := max(to.Last+1, source.firstNumber())
 	if kept > 0 {
 		first = to.messages[len(to.messages)-kept].number
@@ -90,8 +90,8 @@ func (t *serverSink) storeParked(ctx context.Context, p *plan, c *groupCopy, sou
 	return nil
 }
 
-// findLast learns the last event number of a stream whose events are all hidden. Not every server reports that number,
-// so it appends a filler event and uses the filler's number.
+// findLast finds out where a deleted or fully truncated stream ends, by appending a filler event and looking at the
+// number that it gets. A read would not do, because some servers don't report the end of such a stream.
 func (t *serverSink) findLast(ctx context.Context, name string, to *parked) error {
 	filler := eventstore.EventData{ID: uuid.New(), Type: scope.FillerType}
 	written, err := t.AppendOne(ctx, name, eventstore.Any, filler)
@@ -102,8 +102,9 @@ func (t *serverSink) findLast(ctx context.Context, name string, to *parked) erro
 	return nil
 }
 
-// writeParked writes a parked stream on the target: its metadata, filler events up to the number first, and then the
-// messages. Afterwards it reads the stream back to update to.
+// writeParked writes metadata and messages to the named stream on the target server. It pads the stream with filler
+// events, if it is too short for the messages to start at event number first. The argument to holds what we know about
+// that stream, and is updated afterwards.
 func (t *serverSink) writeParked(ctx context.Context, p *plan, name string, to *parked, first int64, metadata []byte, messages []*message) error {
 	events := make([]eventstore.EventData, len(messages))
 	for i, m := range messages {

@@ -23,15 +23,15 @@ type Job struct {
 	Groups bool         // copy the groups on the selected streams too, with their parked messages
 }
 
-// plan is the state of one run, including its groups. The sources and sinks of this package store the plan, because
-// their methods receive only the embedded streamcopy.Plan.
+// plan is the state of one copy. It extends streamcopy.Plan with the consumer groups. Sources and sinks keep their own
+// pointer to it, because the streamcopy.Plan that is passed to their methods lacks the groups.
 type plan struct {
 	*streamcopy.Plan
 
 	toHTTP       *admin.Admin
 	copiesGroups bool
 	groups       []*group
-	names        nameIndex // the stream names that the groups of an export file share
+	names        nameIndex // stores each stream name once for all groups, to save memory
 }
 
 // Run is [streamcopy.Plan.Run] with groups.

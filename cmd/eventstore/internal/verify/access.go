@@ -47,7 +47,7 @@ func (p *permissions) readers(stream string, own *access.List, right access.Righ
 	return p.defaults.Of(stream)[right]
 }
 
-// newReader returns a role that may read on the target but not in the source, or "" if there is none.
+// newReader returns a role that would gain read access if the ACL from were replaced by the ACL to, or "" if none.
 func newReader(from, to []string) string {
 	i := slices.IndexFunc(to, func(role string) bool { return role != eventstore.RoleAdmins && !slices.Contains(from, role) })
 	if i < 0 || slices.Contains(from, eventstore.RoleAll) {
@@ -114,8 +114,8 @@ func (d *side) recordProjected(name string, m *metadata) {
 	}
 }
 
-// compareProjected compares the metadata that users have set on projection streams, such as the ACL of $ce-salary. It
-// ignores $tb, which is not copied because the links have different event numbers on the target.
+// compareProjected checks that the target server has the metadata, such as ACLs, that users set on projection streams.
+// It ignores $tb ("truncate before"). That is an event number, and each server numbers these streams differently.
 func (v *Verifier) compareProjected(ctx context.Context, r *Report) error {
 	for _, name := range slices.Sorted(maps.Keys(v.to.projected)) {
 		if v.from.projected[name] == nil {

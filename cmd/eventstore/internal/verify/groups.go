@@ -36,22 +36,22 @@ func (k groupKey) parked() string {
 	return groupconfig.Prefix + k.stream + "::" + k.name + groupconfig.ParkedSuffix
 }
 
-// creation records where the log and the stream ended when a group was created. A group that is configured to start at
-// the end starts there, until it has a checkpoint.
+// creation records where the log and the stream ended when a consumer group was created. We need it for a group that
+// subscribes "from the end" and has no checkpoint yet.
 type creation struct {
 	position eventstore.Position
 	last     int64 // the number of the stream's last event when the group was created
-	exact    bool  // false if a scavenge may have removed an earlier record of the group
+	exact    bool  // false if the group may be older than this, because a scavenge erased some history
 }
 
 // creations tracks when each group was created, as we read successive versions of a server's group configuration.
 type creations struct {
-	next int64 // the event number that the next version of the configuration should have
+	next int64 // the number of the configuration event that we expect to read next
 	of   map[groupKey]creation
 }
 
-// recordGroups processes one version of a server's group configuration. A group that was not in the previous version is
-// recorded as created at this position.
+// recordGroups records when each consumer group was created. The event r lists all groups that existed when it was
+// written. A group that was missing from the previous such list is taken to be created at r's position.
 func (v *Verifier) recordGroups(d *side, r *eventstore.ResolvedEvent) error {
 	groups, err := groupconfig.Decode(r.Event)
 	if err != nil {
@@ -98,8 +98,10 @@ func (v *Verifier) readGroups(ctx context.Context, d *side) ([]groupconfig.Group
 
 // groupSnapshot captures a group's state. We compare two snapshots to find out whether the group changed in between.
 type groupSnapshot struct {
-	settings                   string
-	checkpoint, parked, replay int64 // the last event numbers of the checkpoint stream, parked stream and its metadata
+	settings string
+	// These are the last event numbers of three streams: the group's checkpoints, its parked (dead-lettered) messages,
+	// and the metadata of those messages, which changes when they are replayed.
+	checkpoint, parked, replay int64
 }
 
 func (d *side) readSnapshot(ctx context.Context, g *groupconfig.Group) (s groupSnapshot, err error) {
@@ -147,9 +149,9 @@ type group struct {
 
 	in       [2]*groupconfig.Group // the configuration on each server; nil if the target lacks the group
 	resume   [2]resumePoint
-	problem  *problem // a difference in the settings or the parked messages
-	skipped  string   // an event that is unhandled in the source, but that the target would skip
-	repeated string   // an event that is handled in the source, but that the target would redeliver
+	problem  *problem // how the copy's settings or parked messages differ from the original's, or nil
+	skipped  string   // names an event that the group has yet to handle, but that its copy would skip
+	repeated string   // names an event that the group has handled, but that its copy would deliver again
 }
 
 // compareGroups compares the settings, positions and parked messages of the groups on both servers. Its cost depends on
@@ -212,8 +214,8 @@ func (v *Verifier) compareGroups(ctx context.Context, r *Report) error {
 // maxParallelGroups limits how many groups we compare concurrently.
 const maxParallelGroups = 64
 
-// handleGroupsError handles an error from listing a server's groups. A rejected read is a problem only if the source's
-// log shows a selected group. Otherwise there was nothing to copy, and a note is enough.
+// handleGroupsError decides whether a server's refusal to list its consumer groups counts as a problem. It does if
+// we know that the source has a group that should have been copied. Otherwise, the user only gets a note.
 func (v *Verifier) handleGroupsError(r *Report, err error) error {
 	p, err := rejectionProblem(err)
 	for _, list := range v.from.creations {
@@ -259,14 +261,14 @@ func (v *Verifier) compareGroup(ctx context.Context, g *group) (*problem, error)
 func effective(g *groupconfig.Group) groupconfig.Settings {
 	const never = math.MaxInt32
 	s := g.Settings
-	s.ResolveLinks = s.ResolveLinks && g.Filter == nil // a copy disables link resolution for filtered groups
+	s.ResolveLinks = s.ResolveLinks && g.Filter == nil // the copy command turns this off for filtered groups
 	s.MessageTimeout = cmp.Or(s.MessageTimeout, never)
 	s.CheckpointAfter = cmp.Or(s.CheckpointAfter, never)
 	return s
 }
 
-// addGroup adds a group's difference to the report, if it has one. The difference becomes a mere note if the group's
-// normal activity on either server explains it.
+// addGroup reports how a consumer group differs between the two servers, if it does. If normal use of the group
+// explains the difference, the user is only told about it, and the verification does not fail.
 func (v *Verifier) addGroup(ctx context.Context, r *Report, g *group) error {
 	p, harmless := g.problem, false
 	switch {
@@ -280,8 +282,8 @@ func (v *Verifier) addGroup(ctx context.Context, r *Report, g *group) error {
 		return nil
 	}
 
-	// A copy does not move a group that is in use on the target, so its position may differ. The checkpoint of a
-	// filtered group moves even without a consumer.
+	// A copy does not overwrite a checkpoint that the group has saved on the target, so the position may differ. A
+	// filtered group saves one even without a consumer, so tolerate its repeats in a standalone verification too.
 	isFilteredRepeat := harmless && g.in[target].Filter != nil
 	if g.problem == nil && g.resume[target].stored && (!v.standalone || isFilteredRepeat) {
 		v.notes.Add(noteGroupRuns, g.String())

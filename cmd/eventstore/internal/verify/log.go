@@ -29,7 +29,7 @@ type side struct {
 	end       *eventstore.ResolvedEvent // the log's last event when we last checked, or nil
 	read      eventstore.Position       // we have read the log up to this position
 	projected map[string]*metadata      // the metadata that users have set on projection streams, by stream
-	creations map[string]*creations     // when groups were created, by the stream that stores their configuration
+	creations map[string]*creations     // when each consumer group was created, keyed by configuration stream
 }
 
 func newSide(index int, client *eventstore.Client) *side {
@@ -53,7 +53,7 @@ type logSummary struct {
 	deleted  int64     // the commit position of the delete, or 0 if the stream is not deleted
 	hard     bool      // the stream is hard-deleted rather than soft-deleted
 	written  int64     // the commit position of the stream's last event
-	count    int64     // how many events of the stream are in the log, not counting duplicates
+	count    int64     // how many distinct event numbers the log has for the stream
 	sum      uint64    // the sum of the events' hashes, for comparing the two logs cheaply
 }
 
@@ -77,8 +77,8 @@ func (d *side) findEnd(ctx context.Context) (lost bool, err error) {
 	now := d.end
 	if now != nil && now.Position.Compare(before.Position) > 0 {
 		now, _, err = d.readFirst(ctx, eventstore.AllStreams, eventstore.AtPosition(before.Position))
-		// Only a timeout or cancellation is an error. Any other failure counts as a lost event, because a different
-		// database may reject the position as invalid.
+		// Ignore errors other than a timeout or cancellation, and report the event as lost. The server may have
+		// restarted with another database, in which the old position is invalid.
 		if err != nil && (ctx.Err() != nil || errors.Is(err, context.DeadlineExceeded)) {
 			return false, err
 		}
@@ -96,8 +96,8 @@ func (d *side) endPosition() eventstore.Position {
 // readLogs reads the new events in both logs to find the streams that have changed. It reads the source's log up to
 // upTo, or to its end if upTo is nil.
 func (v *Verifier) readLogs(ctx context.Context, upTo *eventstore.Position) error {
-	// Find the target's end first. Otherwise, a running copy could give the target events that are beyond the end that
-	// we found for the source.
+	// Look up where the target's log ends before doing so for the source. Otherwise, an event that is written and
+	// copied between the two lookups would seem to exist only on the target.
 	for _, d := range []*side{v.to, v.from} {
 		if lost, err := d.findEnd(ctx); err != nil {
 			return err
@@ -115,7 +115,8 @@ func (v *Verifier) readLogs(ctx context.Context, upTo *eventstore.Position) erro
 
 	if v.to.logDenied {
 		v.notes.Add(noteLogDenied, "")
-		if v.newest != nil { // recheck the newest stream, because a target that loses data loses that first
+		// We can't read the target's log to check for data loss. Recheck the newest stream, which would be hit first.
+		if v.newest != nil {
 			v.markChanged(v.newest)
 		}
 	}
@@ -192,7 +193,7 @@ func (v *Verifier) markChanged(s *stream) {
 	}
 }
 
-// record updates the stream's summary with an event or metadata event from one server's log.
+// record updates what we know about the stream with event r. index says which server's log r was read from.
 func (s *stream) record(index int, r *eventstore.ResolvedEvent, isMetadata bool) {
 	e, t := r.Event, &s.in[index]
 	switch {
@@ -233,7 +234,7 @@ func hash(e *eventstore.Event) uint64 {
 	}{e.Number, e.ID, maphash.String(seed, e.Type), maphash.Bytes(seed, e.Data), maphash.Bytes(seed, e.Metadata), e.JSON})
 }
 
-// deletedInLogs reports whether both logs show that the stream was deleted in the same way, and not written since.
+// deletedInLogs reports whether the stream is deleted on both servers, with matching deletes, judging by $all alone.
 func (s *stream) deletedInLogs() bool {
 	from, to := &s.in[source], &s.in[target]
 	if from.deleted == 0 || to.deleted == 0 || from.hard || to.hard {
@@ -243,8 +244,8 @@ func (s *stream) deletedInLogs() bool {
 		from.metadata.rules().TruncateBefore == streammeta.Deleted
 }
 
-// equalInLogs reports whether the logs alone show that a stream is equal on both servers. Both logs must have the same
-// events, starting at 0 and without gaps or duplicates. No delete or metadata rule may be able to hide an event.
+// equalInLogs reports whether reading $all has already proved that the stream is the same on both servers. It returns
+// false when in doubt, for example if event numbers have gaps, or if a retention setting could hide events.
 func (s *stream) equalInLogs() bool {
 	from, to := &s.in[source], &s.in[target]
 	if s.duplicates != nil || from.count == 0 || from.count != from.last+1 || from.last != to.last || from.sum != to.sum || from.deleted+to.deleted != 0 {
@@ -260,8 +261,8 @@ func (s *stream) equalInLogs() bool {
 		rules.MaxAge == 0 && rules.MaxCount == 0 && rules.TruncateBefore == 0
 }
 
-// findLaterWrites marks the streams that were written after the part of the log that this round covers. These writes
-// can cause temporary differences, so the streams are left for the next round.
+// findLaterWrites marks the streams that have received new writes since we read this server's log. They may differ only
+// because copying has not caught up, so we judge them in the next pass instead.
 func (v *Verifier) findLaterWrites(ctx context.Context, d *side) error {
 	if d.logDenied {
 		return nil

@@ -17,7 +17,7 @@ func itoa(n int64) string      { return strconv.FormatInt(n, 10) }
 // metadata is a stream's metadata event. A nil pointer means that the stream has no metadata.
 type metadata struct {
 	data     []byte
-	obeyed   bool  // false if the data is malformed or not marked as JSON, so that servers ignore it
+	obeyed   bool  // whether servers apply this metadata; they do so only if it is valid and marked as JSON
 	replaces bool  // this is not the stream's first metadata event
 	created  int64 // in nanoseconds since 1970
 }
@@ -47,8 +47,7 @@ func (m *metadata) softDeleted() bool {
 	return rules.SoftDeleted()
 }
 
-// values returns the metadata's keys and values, except for $acl, $maxAge, $maxCount and $tb, which we compare
-// separately.
+// values returns the metadata's keys and values, without the ACL and retention settings, which we compare separately.
 func (m *metadata) values() map[string]string {
 	if m == nil || !m.obeyed {
 		return nil
@@ -60,8 +59,8 @@ func (m *metadata) values() map[string]string {
 	return values
 }
 
-// quotes reports whether m contains the text of other as an inactive string value. That is how a copy preserves
-// metadata that the source server ignores.
+// quotes reports whether m holds the whole text of other as a JSON string, as in {"ignoredMetadata":"..."}. The copy
+// command does this to metadata that the source server ignores, so that the text is kept but has no effect.
 func (m *metadata) quotes(other *metadata) bool {
 	got := m.values()[streammeta.KeyIgnored]
 	if got == "" || other == nil {
@@ -73,8 +72,8 @@ func (m *metadata) quotes(other *metadata) bool {
 		got == streammeta.Values(streammeta.Quote(withoutMark))[streammeta.KeyIgnored]
 }
 
-// differentKey returns a key whose meaning differs between two streams' metadata, or "" if there is none. It does not
-// compare $tb.
+// differentKey returns the name of a setting that differs between from and to, or "" if there is none. It ignores
+// formatting, and the "truncate before" setting, $tb.
 func differentKey(from, to *metadata) string {
 	if from == nil && to == nil {
 		return ""
@@ -90,8 +89,8 @@ func differentKey(from, to *metadata) string {
 		}
 	}
 
-	// Old servers ignore some metadata that newer servers apply, and a copy stores that metadata as inactive text.
-	// Expect no limits on the target then. If the source does apply them, comparing the events will reveal it.
+	// Expect no retention limits on the target if the copy command disabled the metadata. It does so for metadata that
+	// an old source server ignores. If the source does enforce the limits, comparing the events will show that.
 	quoted := to.quotes(from)
 	if quoted {
 		want.MaxAge, want.MaxCount = 0, 0
@@ -101,7 +100,7 @@ func differentKey(from, to *metadata) string {
 		return "$maxAge"
 	case want.MaxCount != got.MaxCount:
 		return "$maxCount"
-	// Skip the remaining keys of metadata that the source ignores, because older releases copied some of them.
+	// Stop if the source's metadata has no effect. Its other keys may or may not be copied, depending on our version.
 	case quoted, from != nil && !from.obeyed && len(from.data) > 0:
 		return ""
 	}

@@ -10,8 +10,8 @@ import (
 	"github.com/goeventstore/eventstore/internal/protocol/streammeta"
 )
 
-// We compare the order of $all using only shared events, which are the events that are readable in their streams on
-// both servers. Fillers, metadata and hidden events may be at different positions, or in only one log.
+// To compare the order of $all on two servers, we look only at events that can be read from their streams on both.
+// Other records, such as metadata or expired events, may be in another place or missing even in a correct copy.
 
 // event identifies an event that is readable on both servers.
 type event struct {
@@ -21,7 +21,7 @@ type event struct {
 
 func (e event) String() string { return quote(itoa(e.number) + "@" + e.stream.name) }
 
-// shared returns the identity of a log event if the event is readable on both servers, and otherwise the zero value.
+// shared returns e's stream and number if both the source and the target server can read e, or else the zero value.
 func (v *Verifier) shared(e *eventstore.Event) event {
 	s := v.byName[e.Stream]
 	if s == nil || !s.has(e.Number) || e.Number > min(s.in[source].last, s.in[target].last) || s.duplicates[e.Number] {
@@ -30,21 +30,20 @@ func (v *Verifier) shared(e *eventstore.Event) event {
 	return event{s, e.Number}
 }
 
-// alignment is a point at which the two logs line up: both have the same set of shared events before it. If the copy
-// preserved the order, every gap between shared events is such a point. To compare a group's positions, we need to read
-// only the part of the logs between two of these points.
+// alignment is a pair of matching places in the logs of the source and the target server. Up to there, both logs have
+// the same events, though maybe in another order. With these pairs, we can compare a group's checkpoints on
+// the two servers without rereading the whole logs.
 type alignment struct {
-	before, after [2]eventstore.Position // the positions of the shared events on either side, in each log
+	before, after [2]eventstore.Position // in each server's log, the events just before and after the place
 }
 
-// alignmentInterval is the minimum distance, in bytes of log, between the alignment points that we keep. It limits
-// memory use.
+// alignmentInterval saves memory. We remember where the two servers' logs match only once per this many bytes of log.
 const alignmentInterval = 64 << 10
 
-// order holds the state of comparing the event order of the two logs, so that each round can resume it.
+// order tracks how far we have checked that the source and the target server have their events in the same order.
 type order struct {
 	read       [2]eventstore.Position // we have compared each log up to this position
-	last       [2]eventstore.Position // the position of the last shared event in each log
+	last       [2]eventstore.Position // per server, the position of the last event that both servers have
 	alignments []alignment
 	problem    *problem
 }
@@ -54,8 +53,8 @@ func newOrder() order {
 	return order{read: start, last: start}
 }
 
-// addAlignment records that the two logs line up just before the positions in next. It skips the point if it is close
-// to the previous point in both logs.
+// addAlignment remembers that both servers' logs have the same events before the positions in next, one per server. To
+// save memory, it does nothing if both positions are close to those that it remembered last.
 func (o *order) addAlignment(next [2]eventstore.Position) {
 	if n := len(o.alignments); n > 0 {
 		if near := o.alignments[n-1].after; next[source].Commit-near[source].Commit < alignmentInterval && next[target].Commit-near[target].Commit < alignmentInterval {
@@ -71,11 +70,12 @@ type walk struct {
 
 	event    event // the current event; its stream is nil at the end of the log
 	position eventstore.Position
-	count    int64             // how many shared events precede the current event
-	deletes  map[*stream]int64 // for each deleted stream, how many shared events precede its delete
+	count    int64             // how many events the walk has yielded before the current one
+	deletes  map[*stream]int64 // for each deleted stream, the value of count when the walk reached the delete
 }
 
-// advance moves to the next event that is readable on both servers, and records any stream deletes that it passes.
+// advance moves to the next log event that both the source and the target server can read. If it comes across the
+// deletion of a stream on the way, it records that in w.deletes.
 func (w *walk) advance(ctx context.Context, v *Verifier) error {
 	for {
 		r, err := w.head(ctx)
@@ -95,8 +95,8 @@ func (w *walk) advance(ctx context.Context, v *Verifier) error {
 	}
 }
 
-// compareOrder checks that the new parts of both logs have their events in the same order. It also records points at
-// which the logs line up, which we need later to compare the positions of groups.
+// compareOrder checks that both servers have logged their events in the same order, continuing from the previous call.
+// It also saves pairs of matching log positions, which we need later to compare the checkpoints of groups.
 func (v *Verifier) compareOrder(ctx context.Context) error {
 	o := &v.order
 	if v.to.logDenied || v.Unordered && !v.Groups {
@@ -154,9 +154,9 @@ func (v *Verifier) compareOrder(ctx context.Context) error {
 	return nil
 }
 
-// checkMismatch handles the case that the two logs have different events next, and decides whether their order differs.
+// checkMismatch is called when from and to are at different events. It decides whether the logs really differ in order.
 func (v *Verifier) checkMismatch(ctx context.Context, from, to *walk) error {
-	// An event may have been hidden and scavenged on one server since we compared its stream. If so, skip it.
+	// Skip an event if the other server can no longer read it. It may just have expired and been removed from that log.
 	for _, pair := range [][2]*walk{{from, to}, {to, from}} {
 		w, e := pair[0], pair[0].event
 		if e.stream == nil {

@@ -47,7 +47,7 @@ func (d *side) readParked(ctx context.Context, key groupKey) (messages []string,
 		return nil, err
 	}
 
-	// Projection streams are numbered differently on each server, so follow links into them to the original event.
+	// Replace references such as 7@$ce-order with the original event. Each server numbers such streams differently.
 	return messages, parallel.Each(ctx, maxParallelGroups, indirect, func(ctx context.Context, i int) error {
 		stream, number := parseLink(messages[i])
 		link, _, err := d.readFirst(ctx, stream, eventstore.At(number))
@@ -58,8 +58,8 @@ func (d *side) readParked(ctx context.Context, key groupKey) (messages []string,
 	})
 }
 
-// expectsInCopy reports whether we can expect a copy to contain a parked message. That is not the case if, for example,
-// the message's event has been deleted or was written by the server itself.
+// expectsInCopy reports whether a parked (dead-lettered) message should have been copied to the target server. It need
+// not be if its event was not copied, such as a deleted event or one of the server's internal events.
 func (v *Verifier) expectsInCopy(g *group, message string) bool {
 	name, number := parseLink(message)
 	if s := v.byName[name]; s != nil {

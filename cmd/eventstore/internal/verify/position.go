@@ -16,14 +16,13 @@ import (
 	"github.com/goeventstore/eventstore/internal/base/pause"
 )
 
-// resumePoint is the point at which a group resumes delivery on one server.
+// resumePoint is where a group will continue to deliver events.
 type resumePoint struct {
 	at     eventstore.Checkpoint
 	stored bool // the group has stored a checkpoint, rather than only a configured start
-	exact  bool // false if the point depends on a creation time that a scavenge may have obscured
+	exact  bool // false if at is estimated, because we don't know exactly when the group was created
 
-	// For a group on $all or on a projection stream, position is the log position from which it delivers events. It is
-	// valid only if inLog is true.
+	// inLog says whether position is set. Only groups on $all or on a projection's stream need a log position.
 	inLog    bool
 	position eventstore.Position
 }
@@ -41,7 +40,7 @@ func nextNumber(at eventstore.Checkpoint) int64 {
 	return number
 }
 
-// readResumePoint determines where a group resumes delivery on this server. If that is not possible, unknown says why.
+// readResumePoint finds where a group will continue. If it can't tell, the string result gives the reason.
 func (d *side) readResumePoint(ctx context.Context, g *groupconfig.Group, useCheckpoint bool) (p resumePoint, unknown string, err error) {
 	p = resumePoint{at: g.From, exact: true}
 	e, _, err := d.readLast(ctx, groupconfig.CheckpointStream(g.Stream, g.Name))
@@ -73,12 +72,12 @@ func (d *side) readResumePoint(ctx context.Context, g *groupconfig.Group, useChe
 	return p, "", nil
 }
 
-// findResumePoints determines where a group resumes on each server. If the group's stream has the same event numbers on
-// both, it also records any event that the target would skip or repeat.
+// findResumePoints finds where group g will continue on the source and on the target server. For a group on an
+// ordinary stream, it also compares the two, and records in g whether the target is too far ahead or behind.
 func (v *Verifier) findResumePoints(ctx context.Context, g *group) (*problem, error) {
 	for _, d := range []*side{v.from, v.to} {
-		// Ignore the target's checkpoint for a filtered group. The server advances that checkpoint even without a
-		// consumer, and even past events that the group has yet to deliver.
+		// If the group has a filter, use its configured start on the target server instead of its checkpoint. The
+		// server moves such a checkpoint by itself, even past undelivered events, so it does not show what was handled.
 		p, unknown, err := d.readResumePoint(ctx, g.in[d.index], d == v.from || g.in[target].Filter == nil)
 		g.resume[d.index] = p
 		if err != nil {
@@ -95,7 +94,8 @@ func (v *Verifier) findResumePoints(ctx context.Context, g *group) (*problem, er
 	}
 
 	want, got := nextNumber(g.resume[source].at), nextNumber(g.resume[target].at)
-	if s := v.byName[g.stream]; s != nil { // hidden events are never delivered, so ignore them
+	// Raise both numbers to the first readable event. Earlier events are never delivered, so they make no difference.
+	if s := v.byName[g.stream]; s != nil {
 		first := min(s.first, max(s.in[source].last, s.in[target].last)+1)
 		if s.in[source].hard {
 			return nil, nil
@@ -111,12 +111,11 @@ func (v *Verifier) findResumePoints(ctx context.Context, g *group) (*problem, er
 	return nil, nil
 }
 
-// projectionTimeout is how long a projection's stream may stop growing before we give up waiting for it to reach a
-// group's position.
+// projectionTimeout is how long we wait for a lagging projection to write another event before we give up on it.
 const projectionTimeout = 10 * time.Second
 
-// findPositions converts a group's resume points to log positions. Groups on $all and on projection streams need this,
-// because their checkpoints cannot be compared directly between servers.
+// findPositions finds the position in each server's log at which group g will continue. A group on $all or on
+// a projection's stream needs this, because each server gives the same event another position or number there.
 func (v *Verifier) findPositions(ctx context.Context, g *group) (*problem, error) {
 	if v.to.logDenied {
 		return nil, nil
@@ -136,7 +135,7 @@ func (v *Verifier) findPositions(ctx context.Context, g *group) (*problem, error
 				return nil, err
 			}
 
-			// A projection stores the original event's log position in the metadata of each link.
+			// The link event points to another event. Get that event's log position from the link's metadata.
 			var about struct {
 				Commit  *int64 `json:"$c"`
 				Prepare int64  `json:"$p"`
@@ -161,8 +160,8 @@ func (v *Verifier) findPositions(ctx context.Context, g *group) (*problem, error
 	return nil, nil
 }
 
-// awaitLink returns the first link at or after number in a projection's stream, or nil if there is none. If wait is
-// true, it keeps polling for as long as the projection is catching up.
+// awaitLink reads a projection's stream from the given event number, and returns the first event, or nil if there is
+// none. If wait is true, it keeps polling for that event as long as the stream is still growing.
 func (d *side) awaitLink(ctx context.Context, stream string, number int64, wait bool) (*eventstore.Event, error) {
 	for before, grown := int64(-1), time.Now(); ; {
 		link, _, err := d.readFirst(ctx, stream, eventstore.At(number))
@@ -187,19 +186,20 @@ func (d *side) awaitLink(ctx context.Context, stream string, number int64, wait 
 	}
 }
 
-// logRange is a range of both logs that we must read to compare the positions of some groups.
+// logRange is a part of the log that we must reread on both servers, to compare how far the listed groups have got.
 type logRange struct {
-	start, end int // the range's bounds, as indexes into the points at which the logs line up
+	start, end int // indexes into the list of alignments, which are pairs of matching positions in the two logs
 	groups     []*group
 }
 
-// comparePositionsInLog finds events that groups on $all or on projection streams would skip or repeat on the target.
+// comparePositionsInLog checks that the copied groups will neither skip nor repeat events. It covers the
+// groups that subscribe to $all or to a projection's stream.
 func (v *Verifier) comparePositionsInLog(ctx context.Context, groups []*group) error {
 	points := append(slices.Clip(v.order.alignments), alignment{v.order.last, [2]eventstore.Position{afterLog, afterLog}})
 
-	// For each group, find two points at which the logs line up, and which enclose its positions on both servers. The
-	// group has handled everything before the first point and nothing after the second, so only the events in between
-	// can differ.
+	// Work out which part of the logs to reread for each group. Each entry of points is a place up to which both
+	// servers have the same events. Take the nearest one before the group's checkpoints, and the nearest one after
+	// them. Outside of that range, the servers agree on what the group has handled.
 	var all []*logRange
 	for _, g := range groups {
 		if !g.resume[target].inLog {
@@ -246,7 +246,8 @@ func (v *Verifier) comparePositionsInLog(ctx context.Context, groups []*group) e
 		}
 	}
 
-	own := int64(-1) // the commit position of the last event in any stream that exists only on the target
+	// Find the log position of the newest event in the streams that the target server has but the source does not.
+	own := int64(-1)
 	for _, s := range v.streams {
 		if !s.inSource {
 			own = max(own, s.in[target].written)
@@ -265,8 +266,8 @@ func (v *Verifier) comparePositionsInLog(ctx context.Context, groups []*group) e
 	})
 }
 
-// compareRange reads both logs from first to last, and records for each group an event that the target would skip or
-// repeat.
+// compareRange checks that the copied groups will neither skip nor repeat an event between first and last.
+// Both bounds have one log position per server. An offending event is recorded in the group.
 func (v *Verifier) compareRange(ctx context.Context, groups []*group, first, last [2]eventstore.Position, categoryOf func(string) string) error {
 	read := func(d *side, f func(event, *eventstore.ResolvedEvent)) error {
 		c := d.open(eventstore.AllStreams, eventstore.AtPosition(first[d.index]), v.Select.Filter())
@@ -281,8 +282,8 @@ func (v *Verifier) compareRange(ctx context.Context, groups []*group, first, las
 
 	slices.SortFunc(groups, func(a, b *group) int { return a.resume[source].position.Compare(b.resume[source].position) })
 
-	// First, read the source to learn which groups have yet to handle each event. A step says that a stream's events
-	// from number on are unhandled by the first few sorted groups, and groups is how many.
+	// Read the source server's log to learn which groups have yet to handle each event. For example, step{7, 2} means
+	// that groups[:2] have yet to handle a stream's events from number 7 on.
 	type step struct {
 		number int64
 		groups int
@@ -308,11 +309,11 @@ func (v *Verifier) compareRange(ctx context.Context, groups []*group, first, las
 		}
 	}
 
-	// Then read the target, and check that each group would deliver exactly its unhandled events.
+	// Check that on the target server, each group will get exactly the events that it has not handled on the source.
 	return read(v.to, func(e event, r *eventstore.ResolvedEvent) {
 		list := steps[e.stream]
 		at := sort.Search(len(list), func(i int) bool { return list[i].number > e.number })
-		if at == 0 { // the event has expired and been scavenged in the source
+		if at == 0 { // we did not see this event in the source's log, so it has expired and been removed there
 			return
 		}
 
@@ -320,7 +321,7 @@ func (v *Verifier) compareRange(ctx context.Context, groups []*group, first, las
 			switch unhandled, delivered := i < list[at-1].groups, g.resume[target].position.Compare(r.Position) <= 0; {
 			case unhandled && !delivered && g.skipped == "" && gets[i](r.Event):
 				g.skipped = e.String()
-			// Do not report a link as repeated, because projections omit links whose target is missing.
+			// Don't report a link event as repeated. A projection drops broken links, so the group may never get it.
 			case r.Event.Type == "$>" && g.stream != eventstore.AllStreams:
 			case !unhandled && delivered && g.repeated == "" && !v.Unordered && v.order.problem == nil && gets[i](r.Event):
 				g.repeated = e.String()

@@ -58,7 +58,7 @@ func (d *side) open(stream string, from eventstore.Checkpoint, opts ...eventstor
 	return &cursor{side: d, stream: stream, opts: readOptions(opts...), from: from, upTo: afterLog, last: -1}
 }
 
-// openLog returns a cursor for a range of $all. The range excludes the position after, and includes upTo.
+// openLog returns a cursor over the events of $all whose positions p satisfy after < p <= upTo.
 func (d *side) openLog(after, upTo eventstore.Position, filter eventstore.ReadOption) *cursor {
 	c := d.open(eventstore.AllStreams, eventstore.Start, filter)
 	c.upTo, c.ended = upTo, upTo.Compare(after) <= 0

@@ -57,7 +57,7 @@ const (
 type problem struct {
 	kind      kind
 	text      string
-	permanent bool // report the problem even if the stream is written again, which cannot fix it
+	permanent bool // later writes can't fix this, so don't put off reporting it while the stream is changing
 }
 
 func differs(format string, args ...any) *problem {
@@ -83,7 +83,8 @@ func (v *Verifier) add(r *Report, subject string, p *problem) {
 		r.Behind++
 	case v.standalone:
 		r.Unreadable++
-	default: // a copy needs fewer permissions than a verification, so a denied read must not fail it
+	// Don't fail a copy because a read was denied. The user may be allowed to copy the data, but not to verify it.
+	default:
 		v.notes.Add("not verified, because "+p.text, subject)
 		return
 	}

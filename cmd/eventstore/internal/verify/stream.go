@@ -24,21 +24,20 @@ type stream struct {
 	// the first events of an append in $all but not in the stream. The next append then reuses their numbers.
 	duplicates map[int64]bool
 
-	// first and last bound the event numbers that were readable and equal on both servers at the last comparison. The
-	// range is empty if first > last.
+	// The events numbered first to last were the same on both servers when we last checked. first > last means none.
 	first, last int64
 	problem     *problem
 
 	inSource bool // the stream exists in the source, or once did
 	changed  bool // the stream is queued for comparison in Verifier.changed
-	later    bool // the stream was written after the current round, and is listed in Verifier.later
+	later    bool // the stream got new writes while we were comparing, and is listed in Verifier.later
 }
 
 func newStream(name string, inSource bool) stream {
 	return stream{name: name, in: [2]logSummary{{last: -1}, {last: -1}}, last: -1, inSource: inSource}
 }
 
-// has reports whether the last comparison found this event readable and equal on both servers.
+// has reports whether the event with this number is known to be the same on the source and the target server.
 func (s *stream) has(number int64) bool { return s.first <= number && number <= s.last }
 
 // These constants bound memory use. A page can take up to 4 MiB, so we compare only a few long streams at a time.
@@ -59,8 +58,8 @@ func beyondSample(count *int) bool {
 	return *count > SampleSize
 }
 
-// compareChanged compares all streams that have changed since their last comparison. Afterwards, it marks the streams
-// that were written again in the meantime.
+// compareChanged compares each stream in v.changed between the two servers. Streams that get new writes meanwhile are
+// added to v.later, to be checked again.
 func (v *Verifier) compareChanged(ctx context.Context) error {
 	var short, long []*stream
 	var done atomic.Int64
@@ -105,7 +104,7 @@ func (v *Verifier) compareChanged(ctx context.Context) error {
 	}
 	v.changed = nil
 
-	if v.standalone { // a concurrent copy may have written to the target too
+	if v.standalone { // we are not the one copying, so another process may be writing to the target
 		if err := v.findLaterWrites(ctx, v.to); err != nil {
 			return err
 		}
@@ -144,8 +143,8 @@ func (v *Verifier) compareStream(ctx context.Context, s *stream) (*problem, erro
 		}
 	}
 
-	// Without metadata, nothing can have hidden the events that we already compared, so skip them. With metadata, read
-	// one event first to see where the stream starts now.
+	// Skip the events that we have already compared. But if the stream has metadata, a retention setting may have
+	// removed some of them since. In that case, read one event first to see where the stream starts now.
 	if s.last >= 0 && from.metadata == nil && to.metadata == nil {
 		from.skipTo(s.last)
 		to.skipTo(s.last)
@@ -166,8 +165,8 @@ func (v *Verifier) compareStream(ctx context.Context, s *stream) (*problem, erro
 	return compareEnds(from, to, inEvents), nil
 }
 
-// compareEvents compares the events of a stream that are readable on both servers. It continues past an event that is
-// readable on only one server. Otherwise, a stream that changes constantly would be left entirely to the last round.
+// compareEvents compares a stream's events on the two servers. It carries on past an event that only one server has.
+// Otherwise, a busy stream would not get compared until the end of the copy, when the applications are stopped.
 func (v *Verifier) compareEvents(ctx context.Context, s *stream, from, to *view) (p *problem, err error) {
 	known := *s
 	previous := int64(-2) // the number of the last equal event; negative if there is none
@@ -182,8 +181,8 @@ func (v *Verifier) compareEvents(ctx context.Context, s *stream, from, to *view)
 
 	hidden := int64(-1) // the number of the last event that was readable only in the source
 	for {
-		// Read the target first. Its events were written later, so any event that has expired there has also expired by
-		// the time we read the source.
+		// Read the target server first. A copied event is younger than its original, so it expires later. In this
+		// order, an event that expires between the two reads can't look as if it had never been copied.
 		got, err := to.next(ctx)
 		if err != nil {
 			return nil, err
@@ -269,8 +268,9 @@ func differentField(want, got *eventstore.Event) string {
 	return ""
 }
 
-// onlyInTarget returns the problem to report for an event that is readable only on the target. It returns nil if
-// $maxAge explains the difference, because events expire earlier in the source than in their copy.
+// onlyInTarget returns the problem to report for an event that is readable only on the target server. Unless the event
+// is a filler, it returns nil if the stream has a maximum age on both servers. The original is older than its copy, so
+// it may simply have expired first.
 func onlyInTarget(e *eventstore.Event, from, to *view) *problem {
 	switch {
 	case e.Type == scope.FillerType:
@@ -281,8 +281,8 @@ func onlyInTarget(e *eventstore.Event, from, to *view) *problem {
 	return &problem{kind: kindOfChange(from, to), text: "event " + itoa(e.Number) + " is readable on the target but not in the source"}
 }
 
-// checkHidden returns the problem to report for an event that was readable only in the source. A negative number means
-// that there is no such event. If the caller has already found a problem p, it returns p instead.
+// checkHidden returns p if that is not nil. Otherwise, it reports that the target server lacks the event with the given
+// number, unless the event has since expired on the source too. A negative number means that no event is missing.
 func (v *Verifier) checkHidden(ctx context.Context, s *stream, number int64, p *problem) (*problem, error) {
 	if number < 0 || p != nil {
 		return p, nil
@@ -297,7 +297,7 @@ func (v *Verifier) checkHidden(ctx context.Context, s *stream, number int64, p *
 	return differs("event %d is readable in the source but not on the target", number), nil
 }
 
-// findLast determines the stream's last event number, if the comparison stopped early or found no readable event.
+// findLast sets w.last to the number of the stream's last event. It asks the server unless our reads have shown it.
 func (w *view) findLast(ctx context.Context, s *stream) error {
 	isReadToEnd := w.last >= 0 && w.ended && len(w.events) == 0
 	neverExisted := w.presence == notFound && !w.metadata.softDeleted()
@@ -345,8 +345,8 @@ func compareEnds(from, to *view, inEvents *problem) *problem {
 		return inEvents
 	}
 
-	// The target's $tb may be higher, because a copy raises it to hide fillers and expired events. But a copy must not
-	// raise it beyond the end of the stream, where it would hide future events.
+	// Accept a higher "truncate before" number on the target. The copy command raises it to hide fillers and expired
+	// events. But reject one that was raised past the end of the stream, because that would hide future events.
 	want, got := from.metadata.rules().TruncateBefore, to.metadata.rules().TruncateBefore
 	isTooLow := got < want && !to.metadata.quotes(from.metadata)
 	isTooHigh := got > max(want, from.last+1)
@@ -356,11 +356,11 @@ func compareEnds(from, to *view, inEvents *problem) *problem {
 	return nil
 }
 
-// copyLag is how long a running copy may keep writing a stream's old metadata after the source has replaced it.
+// copyLag is how long we assume that the copy command may take to notice a change to a stream's metadata.
 const copyLag = 10 * time.Second
 
-// kindOfChange guesses whether a difference only means that the target is behind. It uses timestamps to see whether the
-// source's metadata changed after it was copied. A wrong guess is harmless, because both kinds fail the verification.
+// kindOfChange guesses why a stream differs between the servers. It returns isBehind if the source's metadata seems to
+// have changed after it was copied, and otherwise isDifferent. A wrong guess is harmless: both fail the verification.
 func kindOfChange(from, to *view) kind {
 	switch want, got := from.metadata, to.metadata; {
 	case want == nil:

@@ -57,13 +57,13 @@ type Verifier struct {
 	streams  []*stream // all selected streams, in the order in which we found them in the logs
 	changed  []*stream // streams that have changed since we last compared them
 	failed   []*stream // streams whose last comparison found a problem
-	later    []*stream // streams that were written after the part of the log that this round covers
+	later    []*stream // streams that got new writes while we were comparing, and must be checked again
 	newest   *stream   // the most recently written stream in the source
 	order    order
 	events   atomic.Int64 // counts the events that are equal on both servers
 
 	standalone bool                                       // true when verifying on our own, not as part of a copy
-	remembered atomic.Pointer[map[groupKey]groupSnapshot] // the state of the source's groups before the last round
+	remembered atomic.Pointer[map[groupKey]groupSnapshot] // the source's groups before the final copy pass
 	progress   Progress
 	notes      scope.Notes
 }
@@ -74,10 +74,10 @@ func New(to, from *eventstore.Client, o Options) *Verifier {
 }
 
 const (
-	// recheckDelay is how long we wait before looking again at a difference that may be temporary. It gives a running
-	// copy time to catch up, and a server time to make an automatic follow-up write.
+	// recheckDelay is how long we wait before comparing again when the two servers differ. The difference may be
+	// temporary, because copying may be in progress, or a server may be about to update a stream's metadata.
 	recheckDelay = 300 * time.Millisecond
-	// maxCatchUps limits how many extra rounds Run makes while a server keeps changing.
+	// maxCatchUps limits how often Run repeats the comparison because new events have been written in the meantime.
 	maxCatchUps = 5
 )
 
@@ -143,8 +143,8 @@ func (v *Verifier) After(ctx context.Context, round Round) (Report, error) {
 	return v.finishRound(ctx, round.Last)
 }
 
-// finishRound compares the order of the logs and returns the round's report. In the last round, it also compares the
-// permissions, the metadata of projection streams, and the groups.
+// finishRound ends one pass of comparing the two servers. It checks the order of their events, and returns the report.
+// If last is true, it also compares permissions, the metadata of projection streams, and groups.
 func (v *Verifier) finishRound(ctx context.Context, last bool) (Report, error) {
 	var r Report
 	if err := v.compareOrder(ctx); err != nil {
@@ -167,13 +167,13 @@ func (v *Verifier) finishRound(ctx context.Context, last bool) (Report, error) {
 		v.count(&r)
 	}
 
-	v.progress.Done.Store(endOfRound) // the last compared event is seldom the last one of the log
+	v.progress.Done.Store(endOfRound) // fill the progress bar, which usually stops just short of the end
 	r.Events, r.Notes = v.events.Load(), v.notes.List()
 	return r, r.err()
 }
 
-// checkEnds reports changes that happened while the last round was running: a server that lost events, or streams that
-// were written again.
+// checkEnds reports in r any changes made during the final comparison. A server may have lost events, or a stream may
+// have received new ones.
 func (v *Verifier) checkEnds(ctx context.Context, r *Report) error {
 	for _, d := range []*side{v.from, v.to} {
 		if lost, err := d.findEnd(ctx); err != nil {
@@ -226,7 +226,7 @@ func (v *Verifier) checkSelection(r *Report) error {
 	return nil
 }
 
-// These constants divide the progress bar among the steps of a round. Each step ends where the next starts.
+// These constants say where on the progress bar each step of a comparison starts. A full bar is endOfRound.
 const (
 	startOfSource  = 0
 	startOfTarget  = 2_000

@@ -32,11 +32,12 @@ type wholePage struct {
 	end         bool
 }
 
-// endMarker returns the position that we report as the end of the log, given the position p of the last event.
+// endMarker makes up a position that stands for the end of the log, because gRPC does not report the real one. p is the
+// position of the last event.
 //
-// gRPC does not report the real end, so we make up a position that no record can have. The offset of 2 sets it apart
-// from a forward page's next position, which uses 1. As over TCP, a backward read includes the last event if it starts
-// at the end, but not if it starts at that next position.
+// No real record has a Commit that is 2 above its Prepare, so we recognize this position when a client sends it back.
+// We can't use 1, which marks where a forward read continues. As over TCP, a backward read from there leaves out the
+// last event.
 func endMarker(p tcpext.Position) tcpext.Position {
 	if p == endOfAll {
 		return tcpext.Position{}
@@ -44,14 +45,14 @@ func endMarker(p tcpext.Position) tcpext.Position {
 	return tcpext.Position{Commit: p.Commit + 2, Prepare: p.Commit}
 }
 
-// exactStart converts the start position of a client's $all read into a position that the bridge can read from. Clients
-// may send back the made-up positions that we gave them in earlier pages.
+// exactStart converts the position at which a client wants to read $all into one that works over gRPC. The client's
+// position may not be a real one, because we make some up for our replies, and clients send those back.
 func exactStart(p tcpext.Position, backward bool) tcpext.Position {
 	switch {
 	case p.Commit < 0 || p.Prepare < 0:
-	case p.Commit-p.Prepare == 2: // we reported p as the end of the log
+	case p.Commit-p.Prepare == 2: // a difference of 2 marks our made-up position for the end of the log
 		return tcpext.Position{Commit: p.Prepare + 1, Prepare: p.Prepare}
-	case p.Commit-p.Prepare == 1 && backward: // we reported p as the next position of a forward page
+	case p.Commit-p.Prepare == 1 && backward: // a difference of 1 marks our made-up position for the next page
 		return tcpext.Position{Commit: p.Prepare, Prepare: p.Prepare}
 	case p.Commit < p.Prepare && backward: // TCP accepts such a position, but gRPC rejects it
 		return tcpext.Position{Commit: p.Commit, Prepare: p.Commit}
@@ -98,8 +99,8 @@ func (r *read) serveAll(ctx context.Context) error {
 
 	from := tcpext.Position{Commit: m.Commit, Prepare: m.Prepare}
 	w := &wholePage{reader: r.Reader, filter: filtered.GetFilter(), window: math.MaxInt32, capacity: m.Count, start: from, next: from}
-	// Filter in the gateway if possible. A TCP server examines only a limited window of events for each page, and a
-	// filtered gRPC read has no such limit.
+	// Apply the filter ourselves if we can. The client expects each page to scan only a limited number of events. A
+	// gRPC server that does the filtering would scan without limit.
 	if filtered != nil && index.Of(w.filter) == "" {
 		w.matches = compileFilter(w.filter)
 	}
@@ -141,7 +142,7 @@ func (r *read) serveAll(ctx context.Context) error {
 	return nil
 }
 
-// fillWhole reads from $all until page w is full, its search window is used up, or the log has no more events.
+// fillWhole fills page w from $all. It stops early at the end of the log, or after examining w.window events.
 func (r *read) fillWhole(ctx context.Context, request messages.AllRead, w *wholePage) error {
 	isNegative := w.start.Commit < 0 || w.start.Prepare < 0
 	firstEventShowsEnd := request.Backward && w.filter == nil && w.capacity > 0
@@ -150,7 +151,7 @@ func (r *read) fillWhole(ctx context.Context, request messages.AllRead, w *whole
 		return rpc.NewStatus(rpc.InvalidArgument, textCountTooBig)
 	case w.start != endOfAll && isNegative:
 		return rpc.NewStatus(rpc.InvalidArgument, "Invalid position.")
-	// Look up the end of the log. A backward read can skip this if the first event that it gets will be the log's last.
+	// Ask the server where the log ends. An unfiltered backward read learns that from its first event instead.
 	case w.start == endOfAll && !firstEventShowsEnd:
 		last, err := r.LastOfAll(ctx)
 		w.start, w.next = endMarker(last), endMarker(last)

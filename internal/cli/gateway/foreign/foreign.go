@@ -13,7 +13,7 @@ import (
 	"github.com/goeventstore/eventstore/messages"
 )
 
-// client holds the read limits and the logger for one third-party client. It implements bridge.Foreign.
+// client serves the reads of one connected application that uses a client library other than ours.
 type client struct {
 	timeout time.Duration // how long a read waits for data from the server
 	log     *slog.Logger

@@ -39,7 +39,7 @@ func (r *read) serveStream(ctx context.Context) error {
 	return nil
 }
 
-// streamPage buffers the events of one stream page, and returns the page's other fields. It is a bridge.PageReader.
+// streamPage reads one page of a stream. The events go into r's reply buffer, so the returned page has none.
 func (r *read) streamPage(ctx context.Context, m *messages.StreamRead) (page messages.StreamPage, err error) {
 	switch {
 	case m.Count > maxCount:
@@ -68,7 +68,7 @@ type streamRange struct {
 	*messages.StreamRead
 	lastAdded   int64 // the number of the event most recently added to the page
 	following   int64 // the number of the first event received from beyond the range
-	firstNumber int64 // the number that the server skipped ahead to, if its first batch was empty
+	firstNumber int64 // the number of the stream's first remaining event, if the server reported it
 	last        int64 // the number of the stream's last event
 	missing     bool  // whether the server reported that the stream does not exist
 }
@@ -112,7 +112,8 @@ func (r *read) readRange(ctx context.Context, s *streamRange) (found bool, err e
 				left--
 			}
 			wantsMore := r.visitRange(s)
-			awaitsEnd := left == 0 && !r.ExceedsFrame() // the stream's last event number arrives after the events
+			// Keep reading after the final event, because the server then tells us where the stream ends.
+			awaitsEnd := left == 0 && !r.ExceedsFrame()
 			return wantsMore || awaitsEnd
 		})
 
@@ -137,7 +138,7 @@ func (r *read) visitRange(s *streamRange) bool {
 	case rpc.HasEvent:
 		n := r.Got().Event.Original().Number
 		if s.From < 0 && s.last < 0 {
-			s.last = n // use the first event of a read from the end, because the stream may grow during the call
+			s.last = n // we read backward from the end, so this is the last event; ignore any appended meanwhile
 		}
 		beyondRange := s.Backward && n < s.limit() || !s.Backward && n > s.limit()
 		if beyondRange {
@@ -163,7 +164,7 @@ func (r *read) visitRange(s *streamRange) bool {
 	return true
 }
 
-// forwardPage computes the next event number and the end-of-stream flag as a TCP server does for a forward read.
+// forwardPage works out where a forward read continues and whether it is finished, by the TCP protocol's rules.
 func (r *read) forwardPage(ctx context.Context, s *streamRange) (messages.StreamPage, error) {
 	page, end := messages.StreamPage{Last: s.last}, s.limit()
 	switch {
@@ -173,7 +174,8 @@ func (r *read) forwardPage(ctx context.Context, s *streamRange) (messages.Stream
 		page.Next, page.EndOfStream = min(end, s.last)+1, end >= s.last
 	case s.firstNumber != s.last+1: // the whole range lies before the first event that still exists
 		page.Next = s.firstNumber
-	// No events are left. A TCP server reports end of stream if they expired but not if truncated, so we do too.
+	// All of the stream's events have been removed. Imitate a real TCP server, which reports the end of the stream if
+	// they expired, but not if they were truncated.
 	default:
 		lowest, _, err := r.lowestNumber(ctx, s)
 		page.Next, page.EndOfStream = s.firstNumber, lowest <= end
@@ -182,13 +184,14 @@ func (r *read) forwardPage(ctx context.Context, s *streamRange) (messages.Stream
 	return page, nil
 }
 
-// backwardPage computes the next event number and the end-of-stream flag as a TCP server does for a backward read.
+// backwardPage works out where a backward read continues and whether it is finished, by the TCP protocol's rules.
 func (r *read) backwardPage(ctx context.Context, s *streamRange) (page messages.StreamPage, err error) {
 	start := s.limit()
 	hasMore := s.following >= 0
 	reachedRangeStart := s.lastAdded == start || start > s.last
 	if !hasMore && start > 0 && reachedRangeStart {
-		// No earlier events exist. Like a TCP server, report end of stream if they were truncated, but not if expired.
+		// The events before this page have been removed, so find out why. A real TCP server reports the end of the
+		// stream if they were truncated, but not if they expired, and we must do the same.
 		var lowest int64
 		lowest, hasMore, err = r.lowestNumber(ctx, s)
 		hasMore = hasMore && lowest < start
