@@ -20,7 +20,7 @@
 // # Interrupts
 //
 // After Ctrl-C or SIGTERM, a command waits up to 5 seconds for the reader of its output, and as long for the reader of
-// its standard error. It then discards what is left, so the last line can be incomplete.
+// its standard error (dev: 1 second). It then discards what is left, so the last line can be incomplete.
 //
 // # Shell completion
 //
@@ -74,8 +74,9 @@
 //     source checks ACLs through links and the target does not, it is the case for every such projection on the target,
 //     and for any link that is stored in a stream with more readers than the protected one.
 //   - A $ce- stream has its own ACL, and $by_category has a different rule on the target.
-//   - A copied stream is protected, and the target runs without authentication while the source does not. To detect
-//     this, the command makes one read with a nonexistent login, which may show up in the server's log.
+//   - A copied stream is protected, and the target runs without authentication. copy allows this if the source does
+//     too. To find out, the command makes one read with a nonexistent login on each server that it must ask, which
+//     may show up in that server's log.
 //
 // # Export files
 //

@@ -15,8 +15,8 @@ import (
 type serve struct {
 	TCP           string `name:"tcp" default:"127.0.0.1:1113" placeholder:"ADDR" help:"Listen address for TCP clients (default: ${default}). Port 0 picks a free port."`
 	HTTP          string `name:"http" default:"127.0.0.1:2113" placeholder:"ADDR" help:"Listen address for HTTP and gRPC (default: ${default})."`
-	Secure        string `placeholder:"ADDR" help:"Listen address for TCP clients that use TLS. Requires a certificate (default: 127.0.0.1:1115)."`
-	Page          string `placeholder:"ADDR" help:"Listen address of the web UI, or off (default: a free port on 127.0.0.1). Its URL is logged, and printed on a terminal. With this flag, it is also printed for scripts, as the last line."`
+	Secure        string `placeholder:"ADDR" help:"Listen address for TCP clients that use TLS. Requires a certificate, and a dialect that does not use TLS on every port (default: 127.0.0.1:1115)."`
+	Page          string `placeholder:"ADDR" help:"Listen address of the web UI, or off (default: a free port on 127.0.0.1, or off with --log off and no terminal). Its URL is logged, and printed on a terminal. With this flag, it is also printed for scripts, as the last line."`
 	Advertise     string `name:"advertise-host" placeholder:"HOST" help:"Host name or IP address at which other machines reach the server, for example in a container. It is advertised in gossip and accepted in the Host header."`
 	AdvertiseHTTP uint16 `name:"advertise-http-port" placeholder:"PORT" help:"HTTP and gRPC port to advertise in gossip, if the --http port is mapped to a different one."`
 	AdvertiseTCP  uint16 `name:"advertise-tcp-port" placeholder:"PORT" help:"TCP port to advertise in gossip, if the --tcp port is mapped to a different one."`

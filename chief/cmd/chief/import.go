@@ -32,8 +32,8 @@ type importCommand struct {
 // Help returns the text that --help shows below the command's summary.
 func (*importCommand) Help() string {
 	return "Entities keep their states and revisions, and read sides resume from their offsets. " +
-		"Stream names start with COS_SERVICE_NAME, so each application needs its own. The old database is not modified. " +
-		"If the import is interrupted, run it again to resume. Do not start chief serve until it has succeeded. " +
+		"Stream names start with COS_SERVICE_NAME, with ~ for each hyphen, so each application needs its own. " +
+		"The old database is not modified. If the import is interrupted, run it again to resume. Do not start chief serve until it has succeeded. " +
 		"See docs/programs/chief/migration.md for the steps."
 }
 
