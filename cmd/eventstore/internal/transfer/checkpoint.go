@@ -11,6 +11,7 @@ import (
 	"github.com/goeventstore/eventstore/internal/app/ordering"
 	"github.com/goeventstore/eventstore/internal/app/streamcopy"
 	"github.com/goeventstore/eventstore/internal/app/streamcopy/scope"
+	"github.com/goeventstore/eventstore/internal/client/transport"
 	"github.com/goeventstore/eventstore/internal/protocol/streammeta"
 )
 
@@ -80,7 +81,7 @@ func endOf(ctx context.Context, s streamcopy.Server, stream string) (eventstore.
 
 	// The stream looks empty, but its metadata may hide every event. Not every user may read the metadata.
 	metadata, err := s.Last(ctx, streammeta.Prefix+stream)
-	if err != nil && !errors.Is(err, eventstore.ErrAccessDenied) {
+	if err != nil && !transport.IsDeniedByNode(err) {
 		return eventstore.Start, err
 	}
 	if metadata.Event == nil {
