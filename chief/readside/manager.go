@@ -122,7 +122,8 @@ func (r *ReadSides) Restart(ctx context.Context, id string, number int) error {
 }
 
 // MoveToEnd moves one shard, or [AllShards], to the end of the log, so that the handler receives only events that are
-// stored from now on. Use it for a read model that already has the earlier ones. A paused shard stays paused.
+// stored from now on. Use it for a read model that already has the earlier ones. A paused shard stays paused. A
+// call that overlaps another can use the end that the first one found.
 func (r *ReadSides) MoveToEnd(ctx context.Context, id string, number int) error {
 	return r.move(ctx, id, number, func(_ *sideAgreement, state *shardAgreement) { state.Restart, state.End = false, true })
 }
@@ -145,7 +146,7 @@ func (r *ReadSides) move(ctx context.Context, id string, number int, change func
 
 // Skip moves one shard, or [AllShards], past its failing event without calling the handler, and returns once that has
 // taken effect. It returns [ErrNothingFails] if no event is failing. A paused shard stays paused. The event is kept for
-// [ReadSides.Replay].
+// [ReadSides.Replay]. A change of Config.Shards discards a request that has not taken effect yet.
 func (r *ReadSides) Skip(ctx context.Context, id string, number int) error {
 	shards, err := r.shards(id, number)
 	if err != nil {
