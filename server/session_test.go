@@ -252,8 +252,12 @@ func TestAMalformedFrameClosesAConnectionThatIsNotRead(t *testing.T) {
 		synctest.Wait()
 
 		p.write([]byte{0, 0, 0, 0})
-		time.Sleep(2 * time.Second) // in virtual time
+		time.Sleep(29 * time.Second) // in virtual time
 		_, err := p.conn.Write([]byte{0})
+		require.NoError(t, err, "a slow client has time to read its replies")
+
+		time.Sleep(2 * time.Second)
+		_, err = p.conn.Write([]byte{0})
 		require.Error(t, err, "the server has closed the connection")
 	})
 }

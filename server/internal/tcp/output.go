@@ -30,6 +30,9 @@ const (
 	maxFreePageBytes  = 2 << 20     // maximum total bytes of page buffers kept for reuse
 	maxFreePageSize   = 1 << 20     // maximum size of a single page buffer kept for reuse
 	finalWriteTimeout = time.Second // timeout for the final write before a connection is closed
+
+	// pendingWriteTimeout is how long a client that has broken the protocol may take to read the earlier replies.
+	pendingWriteTimeout = 30 * time.Second
 )
 
 var errSlowReader = errors.New("the client is not reading its replies")

@@ -188,7 +188,7 @@ func (c *session) endWithError(err error) {
 
 	// The write goroutine may be blocked on a client that has stopped reading. Heartbeats cannot detect that client,
 	// because we no longer read from it.
-	_ = c.conn.SetWriteDeadline(time.Now().Add(finalWriteTimeout))
+	_ = c.conn.SetWriteDeadline(time.Now().Add(pendingWriteTimeout))
 	c.out.finish(frame, fault)
 }
 
