@@ -187,6 +187,6 @@ func TestACanceledStartReturnsNoServer(t *testing.T) {
 		cancel()
 		s, err := Start(ctx, Config{Cluster: 3, Listen: memnet.New().Listen})
 		require.ErrorIs(t, err, context.Canceled)
-		require.True(t, s == nil, "the server is closed, so Start must not return it")
+		require.Nil(t, s, "the server is closed, so Start must not return it")
 	})
 }

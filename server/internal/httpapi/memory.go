@@ -58,7 +58,7 @@ func (c *call) readBlocks(b []byte, limit int64) ([]byte, error) {
 		n, err := c.Body.Read(b[len(b) : len(b)+restOfBlock])
 		b = b[:len(b)+n]
 		switch {
-		case err == io.EOF: //nolint:errorlint // a reader returns it as it is
+		case err == io.EOF:
 			c.received.Received()
 			return b, nil
 		case err != nil:

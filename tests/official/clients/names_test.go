@@ -95,8 +95,8 @@ func TestTheNamesInTheTablesExist(t *testing.T) {
 		ourModule+"/subscription", "context")
 	for page, heading := range map[string]string{
 		"../../../docs/appendix/client-mappings.md": "\n## Official Go client\n",
-		"../../../docs/how-to/migrate.md":            "Rename the fields\n",
-		"without-counterpart.md":                     "in this table.\n",
+		"../../../docs/how-to/migrate.md":           "Rename the fields\n",
+		"without-counterpart.md":                    "in this table.\n",
 	} {
 		_, section, _ := strings.Cut(read(t, page), heading)
 		section, _, _ = strings.Cut(section, "\n## ")

@@ -19,7 +19,6 @@ var dataDirs = []string{"var/lib/kurrentdb", "var/lib/eventstore"}
 func (t *translation) addStorage() {
 	db, hasDB := t.get("DB")
 	if t.boolean("MEM_DB", false) {
-
 		if hasDB {
 			t.Ignored = append(t.Ignored, db.name)
 		}

@@ -239,7 +239,7 @@ func (f *serverSource) collectGroups(ctx context.Context, p *plan) error {
 	err := streamcopy.EachIndex(ctx, len(stored), func(ctx context.Context, i int) error {
 		g := p.groups[i]
 		if g.err != nil {
-			return nil
+			return nil //nolint:nilerr // g.err fails only this group, and is reported with it
 		}
 		if err := g.tolerate(f.resolveStart(ctx, p, g, stored[i])); err != nil {
 			return err
