@@ -65,7 +65,8 @@ func (f *Fake) invoke(ctx context.Context, method string, args, reply any) error
 			state, meta, err = f.ProcessCommand(ctx, request.GetEntityId(), command)
 		}
 		if state == nil {
-			state, meta = &emptypb.Empty{}, &chiefpb.MetaData{EntityId: request.GetEntityId()}
+			state = &emptypb.Empty{}
+			meta = &chiefpb.MetaData{EntityId: request.GetEntityId()}
 		}
 	case method == "/chief_of_state.v1.ChiefOfStateService/GetState" && f.GetState != nil:
 		state, meta, err = f.GetState(ctx, request.GetEntityId())

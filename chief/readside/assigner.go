@@ -138,13 +138,15 @@ func (c *assigner) join(ctx context.Context) (*agreement, error) {
 					return false, err
 				}
 			}
-			a.Shards, isChanged = c.cfg.Shards, true
+			a.Shards = c.cfg.Shards
+			isChanged = true
 		}
 
 		// Register new read sides even if they cannot start yet. Otherwise, compaction could remove their events.
 		for id, side := range c.sides {
 			if a.Sides[id] == nil {
-				a.Sides[id], isChanged = new(sideAgreement), true
+				a.Sides[id] = new(sideAgreement)
+				isChanged = true
 				for number := 0; side.StartPaused && number < a.Shards; number++ {
 					a.set(shard{id, number}, shardAgreement{Paused: true})
 				}
@@ -184,7 +186,8 @@ func (r *ReadSides) startNextGeneration(ctx context.Context, a *agreement) error
 			slowest = ordering.Earlier(slowest, at)
 		}
 
-		side.From, side.Shards = slowest, nil
+		side.From = slowest
+		side.Shards = nil
 		for number := 0; paused && number < r.cfg.Shards; number++ {
 			a.set(shard{id, number}, shardAgreement{Paused: true})
 		}

@@ -81,7 +81,8 @@ func (c *checkpoints) Save(ctx context.Context, name string, at eventstore.Check
 	if err != nil {
 		return err
 	}
-	r.At, r.ID = &at, listener.CheckpointID(ctx)
+	r.At = &at
+	r.ID = listener.CheckpointID(ctx)
 	return c.replace(ctx, name, &r)
 }
 
@@ -228,7 +229,8 @@ func (c *checkpoints) free(ctx context.Context, name string) error {
 			return err
 		}
 		if r.Owner == c.processes.self.Name {
-			r.Lease, r.Owner = uuid.Nil, ""
+			r.Lease = uuid.Nil
+			r.Owner = ""
 		}
 
 		// Retry if the record has changed meanwhile. A late request of ours may have made us the owner again.
@@ -277,7 +279,8 @@ func (c *checkpoints) tryAcquire(ctx context.Context, name string, suspect *susp
 		}
 	}
 
-	r.Lease, r.Owner = uuid.New(), self
+	r.Lease = uuid.New()
+	r.Owner = self
 	c.setUnreleased(name, true)
 	if err := c.replace(ctx, name, &r); err != nil {
 		if errors.Is(err, eventstore.ErrWrongExpectedVersion) {
@@ -328,12 +331,18 @@ func (l *lease) Load(ctx context.Context, _ string) (eventstore.Checkpoint, erro
 
 // Save stores the checkpoint. It returns ErrFenced if the lease has been lost.
 func (l *lease) Save(ctx context.Context, _ string, at eventstore.Checkpoint) error {
-	return l.update(ctx, func(r *record) { r.At, r.ID = &at, listener.CheckpointID(ctx) })
+	return l.update(ctx, func(r *record) {
+		r.At = &at
+		r.ID = listener.CheckpointID(ctx)
+	})
 }
 
 // Release frees the lease and keeps the checkpoint. A failed release is retried in the background.
 func (l *lease) Release(ctx context.Context) error {
-	err := l.update(ctx, func(r *record) { r.Lease, r.Owner = uuid.Nil, "" })
+	err := l.update(ctx, func(r *record) {
+		r.Lease = uuid.Nil
+		r.Owner = ""
+	})
 	l.setUnreleased(l.name, err != nil)
 	l.unreserve(l.name, l.component)
 	return err

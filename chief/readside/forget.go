@@ -75,7 +75,8 @@ func (r *ReadSides) waitUntilUnused(ctx context.Context, id string) error {
 				return err
 			}
 
-			next, newest = e.Event.Number+1, e.Event.Created
+			next = e.Event.Number + 1
+			newest = e.Event.Created
 			var p process
 			switch {
 			case json.Unmarshal(e.Event.Data, &p) != nil: // another program may have written this event, so ignore it

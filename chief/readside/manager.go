@@ -100,7 +100,8 @@ func (r *ReadSides) Resume(ctx context.Context, id string, number int) error {
 	}
 
 	_, err = r.change(ctx, shards, func(side *sideAgreement, state *shardAgreement) {
-		state.Paused, state.Stopped = false, false
+		state.Paused = false
+		state.Stopped = false
 		side.Resumes++
 	})
 	return err
@@ -116,7 +117,8 @@ func (r *ReadSides) Restart(ctx context.Context, id string, number int) error {
 		}
 	}
 	return r.move(ctx, id, number, func(side *sideAgreement, state *shardAgreement) {
-		state.Restart, state.End = true, false
+		state.Restart = true
+		state.End = false
 		side.Restarting = side.Restarting && number != AllShards
 	})
 }
@@ -125,7 +127,10 @@ func (r *ReadSides) Restart(ctx context.Context, id string, number int) error {
 // stored from now on. Use it for a read model that already has the earlier ones. A paused shard stays paused. A
 // call that overlaps another can use the end that the first one found.
 func (r *ReadSides) MoveToEnd(ctx context.Context, id string, number int) error {
-	return r.move(ctx, id, number, func(_ *sideAgreement, state *shardAgreement) { state.Restart, state.End = false, true })
+	return r.move(ctx, id, number, func(_ *sideAgreement, state *shardAgreement) {
+		state.Restart = false
+		state.End = true
+	})
 }
 
 // move asks the processes that run the selected shards to move their checkpoints to the start or the end, and waits

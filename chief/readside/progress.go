@@ -90,7 +90,8 @@ func (l shardLease) Save(ctx context.Context, name string, at eventstore.Checkpo
 	var before record
 	err := l.update(ctx, func(r *record) {
 		before = *r
-		r.At, r.ID = &at, id
+		r.At = &at
+		r.ID = id
 	})
 	if err != nil || connectionOf(l.client) == connection {
 		return err
@@ -105,7 +106,10 @@ func (l shardLease) Save(ctx context.Context, name string, at eventstore.Checkpo
 
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), undoTimeout) // the worker may be canceled by now
 	defer cancel()
-	undoErr := l.update(ctx, func(r *record) { r.At, r.ID = before.At, before.ID })
+	undoErr := l.update(ctx, func(r *record) {
+		r.At = before.At
+		r.ID = before.ID
+	})
 	return cmp.Or(undoErr, err)
 }
 

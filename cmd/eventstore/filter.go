@@ -63,12 +63,14 @@ func (v *view) source(stream string) source {
 	s := source{stream: stream, local: v.filter(), noLinks: v.NoLinks, noSystem: v.NoSystem}
 	switch {
 	case index.IsName(stream):
-		s.stream, s.where = eventstore.AllStreams, eventstore.StreamPrefix(stream)
+		s.stream = eventstore.AllStreams
+		s.where = eventstore.StreamPrefix(stream)
 	case stream != eventstore.AllStreams:
 	case s.local.IsZero() && v.NoSystem: // filtering on the server saves traffic
 		s.where = eventstore.ExcludeSystemEvents()
 	default:
-		s.where, s.local = s.local, eventstore.Filter{}
+		s.where = s.local
+		s.local = eventstore.Filter{}
 	}
 	return s
 }

@@ -83,7 +83,8 @@ func (j *journal) readSides(ctx context.Context) ([]*oldSide, error) {
 func (j *journal) countBehind(ctx context.Context, s *oldSide) error {
 	shards, offsets := []string{}, []int64{}
 	for shard, offset := range s.offsets {
-		shards, offsets = append(shards, shard), append(offsets, offset)
+		shards = append(shards, shard)
+		offsets = append(offsets, offset)
 	}
 
 	return j.tx.QueryRow(ctx, `SELECT count(*) FROM event_journal WHERE NOT deleted AND persistence_id <> ALL ($1) AND NOT EXISTS (

@@ -140,7 +140,8 @@ func (r *changeReadSide) Run(ctx context.Context, p process, c *readSideCommands
 	command := line.Selected().Name
 	method, request := managerPrefix+changeMethods[command], proto.Message(&chiefpb.ReadSideRequest{ReadSideId: r.ID.value()})
 	if len(r.Shard) > 0 {
-		method, request = method+"ByShard", &chiefpb.ReadSideByShardRequest{ReadSideId: r.ID.value(), ClusterShardNumber: r.Shard[0]}
+		method += "ByShard"
+		request = &chiefpb.ReadSideByShardRequest{ReadSideId: r.ID.value(), ClusterShardNumber: r.Shard[0]}
 	}
 
 	var response chiefpb.ReadSideResponse

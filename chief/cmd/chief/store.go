@@ -63,7 +63,8 @@ func (s *serve) open(ctx context.Context, log *slog.Logger, options []eventstore
 			return nil, nil, nil, err
 		}
 
-		target, closeServer = embedded.AdminURL(), embedded.Close
+		target = embedded.AdminURL()
+		closeServer = embedded.Close
 		options = append(options, eventstore.WithDialer(func(ctx context.Context, _, _ string) (net.Conn, error) { return pipe.DialContext(ctx) }))
 	}
 

@@ -241,7 +241,8 @@ func (c *Compactor) compactStored(ctx context.Context, stored map[string]int64, 
 // rescan restarts compaction from the beginning of the log, with new settings. Events that we kept earlier may be
 // removable now, for example because the read side that needed them was removed.
 func (c *Compactor) rescan(now basis) {
-	c.basis, c.skipped = now, newSkipped()
+	c.basis = now
+	c.skipped = newSkipped()
 	c.events.moveTo(history.Point{})
 	c.limits.moveTo(history.Point{})
 }
@@ -295,7 +296,9 @@ func (c *Compactor) load(ctx context.Context) error {
 		s.moveTo(point)
 	}
 
-	c.basis, c.skipped, c.isLoaded = p.basis, newSkipped(), true
+	c.basis = p.basis
+	c.skipped = newSkipped()
+	c.isLoaded = true
 	return nil
 }
 

@@ -47,7 +47,11 @@ type event struct {
 	maxCount int64         // the $maxCount that a metadata event sets, or 0
 }
 
-func (s *scan) moveTo(p history.Point) { s.done, s.next, s.waiting = p, p.Checkpoint, nil }
+func (s *scan) moveTo(p history.Point) {
+	s.done = p
+	s.next = p.Checkpoint
+	s.waiting = nil
+}
 
 // advance marks the first n waiting events as processed and drops them.
 func (s *scan) advance(n int) {
@@ -80,7 +84,8 @@ func (s *scan) fill(ctx context.Context) error {
 		for i := range page.Events {
 			s.add(&page.Events[i])
 		}
-		s.next, s.hasMore = page.Next, !page.End
+		s.next = page.Next
+		s.hasMore = !page.End
 	}
 
 	if s.readsSingly {

@@ -91,8 +91,8 @@ func (c *Compactor) truncate(ctx context.Context, stream string, handled int64) 
 // and truncating it could hide the entity's current state.
 func (c *Compactor) replaceMetadata(ctx context.Context, stream string, before, after eventstore.StreamMetadata) error {
 	written, err := c.client.SetMetadata(ctx, stream, before.Version, after, leader)
-	isRefused := errors.Is(err, eventstore.ErrWrongExpectedVersion) || errors.Is(err, eventstore.ErrStreamDeleted)
-	if isRefused || after.TruncateBefore == before.TruncateBefore || c.checkConnection() == nil {
+	isRejected := errors.Is(err, eventstore.ErrWrongExpectedVersion) || errors.Is(err, eventstore.ErrStreamDeleted)
+	if isRejected || after.TruncateBefore == before.TruncateBefore || c.checkConnection() == nil {
 		return err
 	}
 

@@ -145,7 +145,8 @@ func (s *Server) ConnectionString() string {
 func (s *Server) TCPConnectionString() (text string, isStandard bool) {
 	u := url.URL{Scheme: "tcp", Host: s.server.TCP}
 	if s.identity != nil {
-		u.Scheme, u.User = "tls", url.UserPassword("admin", "changeit")
+		u.Scheme = "tls"
+		u.User = url.UserPassword("admin", "changeit")
 		u.RawQuery = url.Values{"tlsCA": {s.identity.CAFile}}.Encode()
 	}
 	return u.String(), s.server.TCP == loopback(standardTCPPort)

@@ -41,7 +41,8 @@ func (s *Server) startOnFreePorts() (err error) {
 		for id := range max(s.cfg.Cluster, 1) {
 			s.addresses = append(s.addresses, loopback(port+id*PortStep))
 		}
-		s.server.HTTP, s.server.TCP = loopback(port), loopback(tcp)
+		s.server.HTTP = loopback(port)
+		s.server.TCP = loopback(tcp)
 
 		var failed *portError
 		err = s.startNodes()

@@ -97,11 +97,14 @@ func (g *Gateway) serveGossip(ctx context.Context, socket net.Conn, tcp net.Addr
 	request, err := http.ReadRequest(bufio.NewReader(io.LimitReader(nc, maxGossipRequest)))
 	switch {
 	case err != nil:
-		status, body = http.StatusBadRequest, []byte("This port of the gateway accepts only HTTP requests for /gossip.\n")
+		status = http.StatusBadRequest
+		body = []byte("This port of the gateway accepts only HTTP requests for /gossip.\n")
 	case request.Method != http.MethodGet || request.URL.Path != "/gossip":
-		status, body = http.StatusNotFound, []byte("The gateway serves only GET /gossip. Send other HTTP requests to the server.\n")
+		status = http.StatusNotFound
+		body = []byte("The gateway serves only GET /gossip. Send other HTTP requests to the server.\n")
 	default:
-		kind, body = "application/json; charset=utf-8", g.gossip(tcp, socket.LocalAddr())
+		kind = "application/json; charset=utf-8"
+		body = g.gossip(tcp, socket.LocalAddr())
 	}
 
 	reply := http.Response{

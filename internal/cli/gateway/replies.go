@@ -32,7 +32,8 @@ func (s *session) Write(b []byte) (int, error) {
 		changed := !s.uses64BitNumbers.Load() && narrow(&f)
 		// Use a real server's exact text. Some clients have no type for this error, so applications compare the text.
 		if f.Command == messages.NotAuthenticated {
-			f.Body, changed = []byte("Not Authenticated"), true
+			f.Body = []byte("Not Authenticated")
+			changed = true
 		}
 		if id, ok := s.appends.clientID(f.ID); ok {
 			answered = append(answered, f.ID)
@@ -41,7 +42,8 @@ func (s *session) Write(b []byte) (int, error) {
 		}
 
 		if s.disconnectIfNotLeader(&f) {
-			out, done = append(out, b[done:start]...), end
+			out = append(out, b[done:start]...)
+			done = end
 		} else if changed {
 			// Ignore the "too large" error. Our changes above never grow a frame, except for one short error text.
 			out, _ = messages.AppendFrame(append(out, b[done:start]...), f.ID, nil, messages.Raw(f.Command, f.Body))

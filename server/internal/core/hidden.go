@@ -23,5 +23,6 @@ func (d *Rules) HiddenFromAll(stream string) bool {
 // hiddenFromPlainRead reports whether an unfiltered read of $all omits the events of a stream. It omits the same
 // streams as a filtered read. When we emulate EventStoreDB 20.10, it also omits the stream of leader elections.
 func (d *Rules) hiddenFromPlainRead(stream string) bool {
-	return d.HiddenFromAll(stream) || d.Generation == Generation20 && stream == epochStream
+	isHiddenEpoch := d.Generation == Generation20 && stream == epochStream
+	return d.HiddenFromAll(stream) || isHiddenEpoch
 }

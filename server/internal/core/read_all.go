@@ -85,7 +85,8 @@ func (r *allReader) start(m *messages.AllRead) {
 	r.left = m.Count
 	r.resolve = m.ResolveLinks
 	if m.Commit == -1 && m.Prepare == -1 && m.Count <= maxReadCount {
-		m.Commit, m.Prepare = r.End, r.End
+		m.Commit = r.End
+		m.Prepare = r.End
 	}
 	r.page = messages.AllPage{Commit: m.Commit, Prepare: m.Prepare, NextCommit: m.Commit, NextPrepare: m.Prepare}
 }
@@ -99,7 +100,8 @@ func (r *allReader) run(m *messages.AllRead) {
 
 	switch {
 	case errors.Is(err, errDenied) && r.dialect.Generation >= Generation20:
-		r.page.Commit, r.page.Prepare = -1, -1
+		r.page.Commit = -1
+		r.page.Prepare = -1
 		r.fail(messages.ReadAllAccessDenied, textDenied)
 	case errors.Is(err, errDenied), errors.Is(err, errTargetDenied):
 		r.fail(messages.ReadAllAccessDenied, "")
@@ -129,7 +131,8 @@ func (r *allReader) check(m *messages.AllRead) error {
 func (r *allReader) fail(result messages.ReadAllResult, text string) {
 	r.page.Result = result
 	r.page.Error = text
-	r.page.NextCommit, r.page.NextPrepare = -1, -1
+	r.page.NextCommit = -1
+	r.page.NextPrepare = -1
 }
 
 func (r *allReader) read(m *messages.AllRead) error {
@@ -170,10 +173,12 @@ func (r *allReader) forward(from store.Position) error {
 	}
 
 	lastEnd, err := r.endOfLast()
-	r.page.NextCommit, r.page.NextPrepare = lastEnd, 0
+	r.page.NextCommit = lastEnd
+	r.page.NextPrepare = 0
 	switch {
 	case r.last.Commit != r.last.Prepare: // the last event is part of a transaction
-		r.page.NextCommit, r.page.NextPrepare = r.last.Commit, lastEnd
+		r.page.NextCommit = r.last.Commit
+		r.page.NextPrepare = lastEnd
 	case r.dialect.Generation <= Generation393:
 		r.page.NextPrepare = lastEnd
 	}
@@ -218,7 +223,8 @@ func (r *allReader) backward(end store.Position) error {
 		return err
 	}
 
-	r.page.NextCommit, r.page.NextPrepare = r.last.Commit, r.last.Prepare
+	r.page.NextCommit = r.last.Commit
+	r.page.NextPrepare = r.last.Prepare
 	// Say the page stops halfway through a transaction. The next page must read the transaction's commit record again
 	// to find the remaining events. We are reading backward, so start that page at the end of the commit record.
 	if r.last.Commit != r.last.Prepare {

@@ -201,7 +201,9 @@ func (w *writer) stepScavenge() {
 	name := scavengeResultSucceeded
 	if s.err != nil {
 		failure := fmt.Sprintf("Error while scavenging DB: %s.", s.err)
-		result, text, name = pb.ScavengeDatabaseCompleted_Failed, &failure, scavengeResultFailed
+		result = pb.ScavengeDatabaseCompleted_Failed
+		text = &failure
+		name = scavengeResultFailed
 	}
 	err := w.writeCompleted(s, name, text)
 	if err == nil {

@@ -90,7 +90,8 @@ func (all *transactions) addEvent(t *transaction, r store.Record) {
 // committed marks a transaction as committed and frees its buffered events, which are now in the log.
 func (all *transactions) committed(t *transaction, first, last int64) {
 	t.done = true
-	t.first, t.last = first, last
+	t.first = first
+	t.last = last
 	t.events = nil
 	all.addSize(t, transactionSize+len(t.stream)-t.size)
 }

@@ -221,5 +221,6 @@ func (t *table) number(i int) int64 { return t.lowest[i-1].Number() }
 
 func (t *table) swap(i, k int) {
 	t.lowest[i-1], t.lowest[k-1] = t.lowest[k-1], t.lowest[i-1]
-	t.lowest[i-1].heapIndex, t.lowest[k-1].heapIndex = i, k
+	t.lowest[i-1].heapIndex = i
+	t.lowest[k-1].heapIndex = k
 }

@@ -642,7 +642,10 @@ func (g *Group) finishedUpTo() (int64, store.Position) {
 
 	lowest := int64(math.MaxInt64)
 	found := false
-	see := func(number int64) { lowest, found = min(lowest, number), true }
+	see := func(number int64) {
+		lowest = min(lowest, number)
+		found = true
+	}
 	if len(g.table.lowest) > 0 {
 		see(g.table.number(1))
 	}

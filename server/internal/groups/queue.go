@@ -29,7 +29,8 @@ func (q *queue) add(it item) {
 func (q *queue) compact() {
 	n := copy(q.items, q.items[q.head:])
 	clear(q.items[n:])
-	q.items, q.head = q.items[:n], 0
+	q.items = q.items[:n]
+	q.head = 0
 }
 
 // insert adds an item to a queue that is sorted by event number, after any items with an equal number. A resolved link
@@ -67,7 +68,8 @@ func (q *queue) removeFirst(n int) {
 	q.head += n
 
 	if q.head == len(q.items) {
-		q.items, q.head = q.items[:0], 0
+		q.items = q.items[:0]
+		q.head = 0
 		if cap(q.items) > 4*maxPageSize {
 			q.items = nil
 		}
@@ -132,7 +134,8 @@ func (r *eventRing) add(e Event) {
 		for i := range r.n {
 			grown[i] = *r.at(i)
 		}
-		r.events, r.first = grown, 0
+		r.events = grown
+		r.first = 0
 	}
 
 	*r.at(r.n) = e

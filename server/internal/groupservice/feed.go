@@ -117,7 +117,8 @@ func (s *Service) runLater(do func()) {
 func (s *Service) processInbox() {
 	s.inbox.mu.Lock()
 	written, callbacks := s.inbox.written, s.inbox.callbacks
-	s.inbox.written, s.inbox.callbacks = nil, nil
+	s.inbox.written = nil
+	s.inbox.callbacks = nil
 	for _, t := range written {
 		t.queued = false
 	}
@@ -187,7 +188,8 @@ func (s *Service) deliverNewEvents(t *topic, v core.View) {
 				continue
 			}
 			if !resolved {
-				followed, resolved = eventOf(v, r, true), true
+				followed = eventOf(v, r, true)
+				resolved = true
 			}
 			g.Live(followed)
 		}

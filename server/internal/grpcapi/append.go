@@ -47,7 +47,8 @@ func (c *call) deleteStream(hard bool) error {
 		return err
 	}
 
-	d.request.Command, d.request.Hard = messages.DeleteStream, hard
+	d.request.Command = messages.DeleteStream
+	d.request.Hard = hard
 	if err := d.write(c); err != nil {
 		return err
 	}
@@ -172,9 +173,11 @@ func (d *singleWrite) conflict() *rpcpb.WriteReply_Conflict {
 	case rpc.ExpectNoStream:
 		m.Expected = &rpcpb.WriteReply_Conflict_ExpectedNoStream{}
 	case rpc.ExpectAny:
-		m.OldExpected, m.Expected = &rpcpb.WriteReply_Conflict_OldExpectedAny{}, &rpcpb.WriteReply_Conflict_ExpectedAny{}
+		m.OldExpected = &rpcpb.WriteReply_Conflict_OldExpectedAny{}
+		m.Expected = &rpcpb.WriteReply_Conflict_ExpectedAny{}
 	case rpc.ExpectExists:
-		m.OldExpected, m.Expected = &rpcpb.WriteReply_Conflict_OldExpectedExists{}, &rpcpb.WriteReply_Conflict_ExpectedExists{}
+		m.OldExpected = &rpcpb.WriteReply_Conflict_OldExpectedExists{}
+		m.Expected = &rpcpb.WriteReply_Conflict_ExpectedExists{}
 	}
 	return m
 }

@@ -143,7 +143,8 @@ func (b *batch) takeDone(spare []*batchWrite) (done []*batchWrite, due time.Time
 // reject fails an append that has not been submitted, and queues its error reply. The caller must hold b.mu.
 func (b *batch) reject(w *batchWrite, status *rpc.Status) {
 	w.discard(b.call)
-	w.rejection, w.size = status, 0
+	w.rejection = status
+	w.size = 0
 	b.appends++
 	b.queueReply(w)
 }

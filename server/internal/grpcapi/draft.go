@@ -117,11 +117,13 @@ func (d *draft) add(c *call, e *rpc.ProposedEvent) *rpc.Status {
 	// Copy the payload, because the next request overwrites it. If the buffer has to grow, copy the earlier events too,
 	// so that the old buffer can be freed.
 	if size > cap(r.Body)-len(r.Body) {
-		r.Body, added = slices.Grow(r.Body, size)[:0], events
+		r.Body = slices.Grow(r.Body, size)[:0]
+		added = events
 	}
 	for i := range added {
 		e := &added[i]
-		e.Data, e.Metadata = d.copyToBody(e.Data), d.copyToBody(e.Metadata)
+		e.Data = d.copyToBody(e.Data)
+		e.Metadata = d.copyToBody(e.Metadata)
 	}
 	return nil
 }
@@ -135,7 +137,8 @@ func (d *draft) checkSize(c *call, e *messages.NewEvent) *rpc.Status {
 		size = core.EventSize(e)
 	}
 	if c.kurrent() {
-		size, limit = core.EventSize(e), cmp.Or(rules.MaxAppendSize, math.MaxInt)
+		size = core.EventSize(e)
+		limit = cmp.Or(rules.MaxAppendSize, math.MaxInt)
 	}
 
 	d.dataBytes += size
@@ -196,7 +199,8 @@ func (d *draft) submit(c *call, requester core.Requester) {
 		d.transfer.Received()
 	}
 	r := d.request
-	d.request, r.Requester = nil, requester
+	d.request = nil
+	r.Requester = requester
 	c.Node.Submit(r)
 }
 

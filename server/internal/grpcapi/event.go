@@ -30,14 +30,16 @@ func (w *eventWriter) add(e *core.Resolved, at store.Position, retries int32) (a
 
 	out := rpc.Event{HasEvent: e.Event != nil, HasLink: e.Link != nil, Commit: at.Commit, HasRetries: retries != noRetries, Retries: retries}
 	if out.HasLink {
-		out.Link.Commit, out.Link.Prepare = at.Commit, at.Prepare
+		out.Link.Commit = at.Commit
+		out.Link.Prepare = at.Prepare
 		if err := out.Link.Decode(e.Link, &w.names); err != nil {
 			return false, err
 		}
 		at = e.TargetAt
 	}
 	if out.HasEvent {
-		out.Event.Commit, out.Event.Prepare = at.Commit, at.Prepare
+		out.Event.Commit = at.Commit
+		out.Event.Prepare = at.Prepare
 		if err := out.Event.Decode(e.Event, &w.names); err != nil {
 			return false, err
 		}

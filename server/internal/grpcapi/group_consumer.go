@@ -157,7 +157,8 @@ func (consumer *groupConsumer) Deliver(e *groups.Event, retries int) {
 	switch {
 	case consumer.err != nil: // drop the message; the group retries it once this consumer has left
 	case len(consumer.queued)-maxUnread >= min(consumer.Window, groups.MaxInFlight):
-		consumer.queued, consumer.err = nil, errSlowConsumer
+		consumer.queued = nil
+		consumer.err = errSlowConsumer
 		consumer.UnsubscribeLater() // remove this slow consumer; its own goroutine is stuck sending to the client
 	default:
 		consumer.queued = append(consumer.queued, groups.Taken{Event: *e, Retries: retries})

@@ -223,7 +223,8 @@ func groupSettingsOf(o *rpcpb.GroupChange_Options) (*groups.Settings, error) {
 			return nil, errNoGroupStart
 		}
 		start := store.Position{Commit: int64(all.GetPosition().GetCommit()), Prepare: int64(all.GetPosition().GetPrepare())}
-		s.Stream, s.Log = access.AllStreams, &groups.LogSettings{Start: start}
+		s.Stream = access.AllStreams
+		s.Log = &groups.LogSettings{Start: start}
 		if all.GetEnd() != nil || start == groups.NoPosition {
 			s.Log = &groups.LogSettings{FromEnd: true}
 		}
@@ -235,13 +236,15 @@ func groupSettingsOf(o *rpcpb.GroupChange_Options) (*groups.Settings, error) {
 		if on.GetFrom() == nil {
 			return nil, errNoGroupStart
 		}
-		name, from = on.GetStream(), on.GetNumber()
+		name = on.GetStream()
+		from = on.GetNumber()
 		if on.GetEnd() != nil {
 			from = math.MaxUint64
 		}
 	}
 
-	s.Stream, s.StartFrom = dotnet.DecodeUTF8(string(name.GetName())), int64(from)
+	s.Stream = dotnet.DecodeUTF8(string(name.GetName()))
+	s.StartFrom = int64(from)
 	switch {
 	case s.StartFrom < -1: // a real server rejects this start with a generic error, before checking other settings
 		return nil, invalidRequest("Exception was thrown by handler.")

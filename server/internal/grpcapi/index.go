@@ -79,7 +79,8 @@ func (r *readCall) readIndex(name string, from int64) error {
 			return err
 		}
 
-		more, from = len(page) >= limit, page[len(page)-1].Prepare+1
+		more = len(page) >= limit
+		from = page[len(page)-1].Prepare + 1
 		if backward {
 			from -= 2
 		}
@@ -123,7 +124,8 @@ func (s *indexCursor) begin() (err error) {
 		s.position = end
 	}
 
-	s.next, s.more = s.position.Prepare+1, s.position.Before(end)
+	s.next = s.position.Prepare + 1
+	s.more = s.position.Before(end)
 	return err
 }
 

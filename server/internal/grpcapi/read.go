@@ -115,7 +115,8 @@ func (c *call) checkRead(o *rpcpb.ReadRequest_Options) error {
 // beginStep takes a fresh snapshot of the log for the next batch of events. It checks the user's read permission each
 // time, because the permission can be revoked during a long call.
 func (r *readCall) beginStep() error {
-	r.reader, r.stopped = r.Node.GRPCReader(r.user), false
+	r.reader = r.Node.GRPCReader(r.user)
+	r.stopped = false
 	if !r.Node.Access.Allowed(r.user, cmp.Or(r.stream, access.AllStreams), access.Read) {
 		return errDenied
 	}
@@ -154,7 +155,8 @@ func (r *readCall) addEvent(e *store.Record) bool {
 		added, err = r.events.add(&out, e.Position(), noRetries)
 	}
 
-	r.stopped, r.failed = !added, err
+	r.stopped = !added
+	r.failed = err
 	return added
 }
 
@@ -200,7 +202,8 @@ func (r *readCall) readStream() error {
 			}
 		}
 
-		m.From, m.Count = page.Next, int32(min(left, maxStepRecords))
+		m.From = page.Next
+		m.Count = int32(min(left, maxStepRecords))
 		switch {
 		case r.stopped:
 			m.From = last

@@ -81,7 +81,8 @@ func decodeSeveralRecord(b []byte) (severalRecord, error) {
 	for f.Next() {
 		switch f.Key {
 		case 1<<3 | wire.Text:
-			r.id, r.hasID = textField(&f), true
+			r.id = textField(&f)
+			r.hasID = true
 		case 2<<3 | wire.Text:
 			r.propertyBytes += 1 + protowire.SizeBytes(len(f.Bytes))
 		case 3<<3 | wire.Text:
@@ -130,7 +131,8 @@ func (r *severalRecord) event(d *core.Rules) (messages.NewEvent, error) {
 
 	allowed, isInvalid := "unicode letters, digits", invalidInEventType
 	if d.Generation == core.Generation260 {
-		allowed, isInvalid = "alphanumeric characters", func(c rune) bool { return c > unicode.MaxASCII || invalidInEventType(c) }
+		allowed = "alphanumeric characters"
+		isInvalid = func(c rune) bool { return c > unicode.MaxASCII || invalidInEventType(c) }
 	}
 	if name == "" || strings.ContainsFunc(name, isInvalid) {
 		wrong.addIf(true, "Schema.Name",

@@ -135,7 +135,8 @@ func valueKind(b []byte) (kind protowire.Number, field []byte, err error) {
 		}
 		if int(number) < len(valueTypes) && valueTypes[number] == typ {
 			_, _, key := protowire.ConsumeTag(b)
-			kind, field = number, b[key:n]
+			kind = number
+			field = b[key:n]
 		}
 		b = b[n:]
 	}

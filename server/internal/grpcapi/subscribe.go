@@ -79,7 +79,8 @@ func (s *streamCursor) begin() error {
 		s.passed = store.DeletedNumber
 		return nil
 	case from == -1:
-		s.passed, s.last = info.Last, info.Last
+		s.passed = info.Last
+		s.last = info.Last
 		return nil
 	case s.options.GetStream().GetStart() != nil:
 		from = -1
@@ -170,7 +171,8 @@ func (s *logCursor) begin() (err error) {
 		return nil
 	case from == endOfAll:
 		last, err := s.reader.IndexedPosition()
-		s.next, s.checkpoint = end, store.Position{Commit: last, Prepare: last}
+		s.next = end
+		s.checkpoint = store.Position{Commit: last, Prepare: last}
 		return err
 	}
 
@@ -182,7 +184,8 @@ func (s *logCursor) begin() (err error) {
 	// Skip the first event, assuming that it is the one at the start position, which the client already has.
 	// EventStoreDB 23.10 does this even if it is a later event.
 	case found:
-		s.next, s.checkpoint = first.Next(), first
+		s.next = first.Next()
+		s.checkpoint = first
 	default:
 		s.next = end
 	}

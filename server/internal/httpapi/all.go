@@ -23,7 +23,8 @@ func (c *call) allPage(p pageRequest) response {
 		if !ok {
 			return badRequest("Invalid position argument: %s", p.from)
 		}
-		m.Commit, m.Prepare = at.Commit, at.Prepare
+		m.Commit = at.Commit
+		m.Prepare = at.Prepare
 	}
 
 	var ok bool
@@ -79,8 +80,10 @@ func (c *call) allFeed(m *messages.AllRead, p *messages.AllPage, events []messag
 	olderFrom, newerFrom := at(p.NextCommit, p.NextPrepare, "backward"), at(p.Commit, p.Prepare, "forward")
 	if !m.Backward {
 		f.Updated = updatedTime(events, len(events)-1)
-		older, newer = p.Commit != 0, full || len(events) > 0
-		olderFrom, newerFrom = at(p.Commit, p.Prepare, "backward"), at(p.NextCommit, p.NextPrepare, "forward")
+		older = p.Commit != 0
+		newer = full || len(events) > 0
+		olderFrom = at(p.Commit, p.Prepare, "backward")
+		newerFrom = at(p.NextCommit, p.NextPrepare, "forward")
 	}
 
 	if older {

@@ -194,13 +194,16 @@ func (c *call) streamFeed(m *messages.StreamRead, p *messages.StreamPage, events
 			f.ETag = c.eTag(p.Last, mediaFeed)
 		}
 		changes = f.HeadOfStream || from > p.Last
-		next, previous = from-count, min(from, p.Last)+1
+		next = from - count
+		previous = min(from, p.Last) + 1
 		older = !p.EndOfStream && next >= 0
 	} else {
 		end := from + count // can overflow, which the next line checks
 		changes = end >= from && p.Last+1 < end
-		next, previous = from-1, min(end-1, p.Last)+1
-		older, newer = next >= 0, !p.EndOfStream || len(events) > 0
+		next = from - 1
+		previous = min(end-1, p.Last) + 1
+		older = next >= 0
+		newer = !p.EndOfStream || len(events) > 0
 	}
 
 	if older {
@@ -239,7 +242,9 @@ func (c *call) entry(e *messages.ResolvedEvent, embed int, alone bool) feedEntry
 	original, stream, number := &e.Event, e.Event.Stream, e.Event.Number
 	out := feedEntry{Author: feedAuthor, Summary: e.Event.Type}
 	if e.HasLink {
-		original, stream, number = &e.Link, e.Link.Stream, e.Link.Number
+		original = &e.Link
+		stream = e.Link.Stream
+		number = e.Link.Number
 		out.Summary = core.TypeLink
 		if n, target, ok := core.ParseLink(e.Link.Data); ok {
 			stream, number = target, n

@@ -104,7 +104,8 @@ func (c *call) groupSettings() (*groupSettings, *response) {
 		NamedConsumerStrategy *string `json:"namedConsumerStrategy"`
 	}
 	if json.Unmarshal(b, &given) != nil {
-		given.groupSettings, given.NamedConsumerStrategy = groupSettings{}, nil
+		given.groupSettings = groupSettings{}
+		given.NamedConsumerStrategy = nil
 	}
 
 	// Before 20.6, a zero also selects the default value.
@@ -126,7 +127,7 @@ func (c *call) groupSettings() (*groupSettings, *response) {
 	}
 
 	switch name := given.NamedConsumerStrategy; {
-	case name == nil || *name == "" && s.PreferRoundRobin:
+	case name == nil, *name == "" && s.PreferRoundRobin:
 		s.Strategy = defaultGroupSettings.Strategy
 	case *name == "":
 		s.Strategy = groups.DispatchToSingle
@@ -146,7 +147,8 @@ func (c *call) newerGroupSettings(body []byte) (*groupSettings, *response) {
 		StartPosition *string `json:"startPosition"`
 	}{&s, nil}
 	if json.Unmarshal(body, &given) != nil {
-		s, given.StartPosition = defaultGroupSettings, nil
+		s = defaultGroupSettings
+		given.StartPosition = nil
 	}
 
 	if s.Strategy == "" {

@@ -35,7 +35,9 @@ type Advertise struct {
 // Advertised returns the identity with the addresses that clients on other machines should use.
 func (n Identity) Advertised() Identity {
 	if host := n.advertised.Host; host != "" {
-		n.TCP.IP, n.Secure.IP, n.HTTP.IP = host, host, host
+		n.TCP.IP = host
+		n.Secure.IP = host
+		n.HTTP.IP = host
 	}
 
 	n.HTTP.Port = cmp.Or(n.advertised.HTTPPort, n.HTTP.Port)
@@ -200,7 +202,8 @@ func (c *call) newerInfo(state string) response {
 
 	database, auth := "", authentication{Type: "internal"}
 	if c.dialect.Kurrent {
-		database, auth.Properties = c.dialect.Version(), []int{}
+		database = c.dialect.Version()
+		auth.Properties = []int{}
 	}
 
 	return c.json(http.StatusOK, struct {
@@ -284,7 +287,8 @@ func newGossipMember(d *core.Rules, identity *Identity, state string) member {
 		m.httpEndPoint = &httpEndPoint{IP: n.HTTP.IP, Port: n.HTTP.Port}
 		m.IsReadOnlyReplica = new(bool)
 		if d.Kurrent {
-			m.InternalIP, m.InternalPort = n.HTTP.IP, n.HTTP.Port
+			m.InternalIP = n.HTTP.IP
+			m.InternalPort = n.HTTP.Port
 		}
 	} else {
 		m.httpPorts = &httpPorts{n.HTTP.IP, n.HTTP.Port, n.HTTP.IP, n.HTTP.Port}

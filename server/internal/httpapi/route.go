@@ -197,7 +197,8 @@ func (a *api) answer(w http.ResponseWriter, r *http.Request) response {
 		}
 	}
 	if found.produces != nil {
-		if c.media = negotiateMedia(r, found.produces); c.media == "" {
+		c.media = negotiateMedia(r, found.produces)
+		if c.media == "" {
 			return response{status: http.StatusNotAcceptable, reason: reasonNoSuchFormat}
 		}
 	}

@@ -84,7 +84,8 @@ func (c *call) currentScavenge() response {
 		Link any `json:"scavengeLink,omitempty"`
 	}{c.null, c.null}
 	if id != "" {
-		values.ID, values.Link = id, link
+		values.ID = id
+		values.Link = link
 	}
 	return c.scavengeReply("ScavengeId: "+id+", ScavengeLink: "+link, values)
 }

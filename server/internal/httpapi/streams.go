@@ -406,13 +406,17 @@ type pageRequest struct {
 func (c *call) pageRequest(backward bool) pageRequest {
 	p := pageRequest{backward: backward}
 	if n := strings.Count(c.URL.EscapedPath(), "/"); n >= 4 && len(c.params) >= 2 {
-		p.from, p.count = c.params[len(c.params)-2], c.params[len(c.params)-1]
+		p.from = c.params[len(c.params)-2]
+		p.count = c.params[len(c.params)-1]
 	}
 	return p
 }
 
 // startsAtHead reports whether the client asked for the newest events, instead of giving a position to start from.
-func (p *pageRequest) startsAtHead() bool { return p.from == "" || p.from == "head" && p.backward }
+func (p *pageRequest) startsAtHead() bool {
+	namesHead := p.from == "head" && p.backward
+	return p.from == "" || namesHead
+}
 
 // size returns the number of events that the client asked for, and whether that number is valid.
 func (p *pageRequest) size() (int32, bool) {

@@ -215,10 +215,12 @@ func (s *Set) Walk(page []store.Position, backward bool, yield func(*store.Recor
 			gap++
 			return gap < maxGap
 		}
-		if rejected = !yield(r); rejected {
+		if !yield(r) {
+			rejected = true
 			return false
 		}
-		page, gap = page[1:], 0
+		page = page[1:]
+		gap = 0
 		return len(page) > 0
 	}
 

@@ -29,7 +29,8 @@ type backtracking struct {
 func compileBacktracking(pattern string) (b *backtracking, err error) {
 	defer func() {
 		if cause := recover(); cause != nil { // clients supply the pattern, so it must not crash the server
-			b, err = nil, fmt.Errorf("parser panic: %v", cause)
+			b = nil
+			err = fmt.Errorf("parser panic: %v", cause)
 		}
 	}()
 
@@ -107,14 +108,17 @@ func cost(n *syntax.RegexNode, positions float64) (ways, steps float64) {
 	case syntax.NtAlternate, syntax.NtBackRefCond, syntax.NtExprCond:
 		for _, child := range n.Children {
 			childWays, childSteps := cost(child, positions)
-			ways, steps = ways+childWays, steps+childSteps
+			ways += childWays
+			steps += childSteps
 		}
 		return ways, steps
 	default: // a sequence, a group, a literal or an anchor
-		ways, steps = 1, float64(1+len(n.Str))
+		ways = 1
+		steps = float64(1 + len(n.Str))
 		for _, child := range n.Children {
 			childWays, childSteps := cost(child, positions)
-			ways, steps = ways*childWays, steps+ways*childSteps
+			steps += ways * childSteps
+			ways *= childWays
 		}
 		return ways, steps
 	}

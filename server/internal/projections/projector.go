@@ -153,7 +153,8 @@ func (p *Projector) step() (more bool, err error) {
 	limit, held := p.holds.Limit(), false
 
 	p.seen = [projectionsCount]int64{}
-	p.batch.Links, p.batch.buf = p.batch.Links[:0], p.batch.buf[:0]
+	p.batch.Links = p.batch.Links[:0]
+	p.batch.buf = p.batch.buf[:0]
 	if cap(p.batch.buf) > 2*maxLinkBytes {
 		p.batch.buf = nil // free a buffer that grew unusually large because of a long name
 	}

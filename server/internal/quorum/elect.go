@@ -122,7 +122,8 @@ func (n *node) answerCoordinator(coordinator *node, ballot int) {
 		promised := n.promised
 		n.world.send(n, coordinator, func() {
 			if coordinator.coordinating == ballot && coordinator.promised < promised {
-				coordinator.promised, coordinator.coordinating = promised, -1
+				coordinator.promised = promised
+				coordinator.coordinating = -1
 				coordinator.electAfterTimeout(promised)
 			}
 		})
@@ -182,7 +183,8 @@ func (n *node) electionEnded(ballot, leader int) {
 	if ballot < n.promised || ballot <= n.decided {
 		return
 	}
-	n.promised, n.decided = ballot, ballot
+	n.promised = ballot
+	n.decided = ballot
 
 	if leader == n.id {
 		n.becomeLeader(ballot)
@@ -207,7 +209,8 @@ func (n *node) becomeLeader(ballot int) {
 	n.become(PreMaster)
 	n.after(n.world.randomTime(takeoverDelay), func() {
 		if n.state == PreMaster && n.promised == ballot && n.leader == n.id {
-			n.leads, n.replicas = true, make(map[int]int)
+			n.leads = true
+			n.replicas = make(map[int]int)
 			n.startEpoch(ballot)
 		}
 	})
@@ -218,7 +221,8 @@ func (n *node) startEpoch(ballot int) {
 	n.epoch = Epoch{Ballot: ballot, ID: n.world.randomID()}
 	if len(n.log) > 0 {
 		last := n.log[len(n.log)-1]
-		n.epoch.Number, n.epoch.Position = last.Leader.Number+1, last.End
+		n.epoch.Number = last.Leader.Number + 1
+		n.epoch.Position = last.End
 	}
 
 	at := n.epoch.Position
@@ -233,7 +237,8 @@ func (w *World) randomID() (id uuid.UUID) {
 	for i := range id {
 		id[i] = byte(w.random.UintN(256))
 	}
-	id[6], id[8] = id[6]&0x0F|0x40, id[8]&0x3F|0x80
+	id[6] = id[6]&0x0F | 0x40
+	id[8] = id[8]&0x3F | 0x80
 	return id
 }
 

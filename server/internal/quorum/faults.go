@@ -73,7 +73,8 @@ func (w *World) Pause(id int) {
 	}
 
 	w.order++
-	n.paused, n.pauses = true, w.order
+	n.paused = true
+	n.pauses = w.order
 	since := n.pauses
 
 	for _, other := range w.nodes {
@@ -161,7 +162,8 @@ func (n *node) noticeLoss(other *node) {
 // handleLoss marks a peer as dead. If the peer was this node's leader, it also schedules an election.
 func (n *node) handleLoss(other *node) {
 	if m := &n.view[other.id]; m.Alive {
-		m.Alive, m.Time = false, n.world.now
+		m.Alive = false
+		m.Time = n.world.now
 	}
 
 	if n.leads {

@@ -34,7 +34,8 @@ func (n *node) sendGossip(to *node, answer bool) {
 	if !to.up || !n.world.connected(n, to) {
 		// The peer is unreachable. If we had only assumed it to be alive, without any news of it, mark it as dead.
 		if m := &n.view[to.id]; m.Alive && !m.Known {
-			m.Alive, m.Time = false, n.world.now
+			m.Alive = false
+			m.Time = n.world.now
 		}
 		return
 	}

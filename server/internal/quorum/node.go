@@ -104,7 +104,8 @@ func (n *node) self() Member {
 
 	if len(n.log) > 0 {
 		last := n.log[len(n.log)-1]
-		m.Writer, m.Epoch = last.End, last.Leader
+		m.Writer = last.End
+		m.Epoch = last.Leader
 	}
 	if n.committed > 0 {
 		m.Commit = n.log[n.committed-1].Commit

@@ -24,7 +24,8 @@ func (n *node) followLeader(leader int) {
 		return // the same leader was reelected, and this node already follows it
 	}
 
-	n.leader, n.leaderGone = leader, false
+	n.leader = leader
+	n.leaderGone = false
 	n.term++
 	n.become(PreReplica)
 	n.subscribe(n.term, n.world.randomTime(subscribeDelay))
@@ -88,7 +89,8 @@ func (n *node) appendEntries(leader *node, ballot int, log []*Entry, committed i
 	if ballot < n.promised || n.leader != leader.id {
 		return
 	}
-	n.promised, n.decided = max(n.promised, ballot), max(n.decided, ballot)
+	n.promised = max(n.promised, ballot)
+	n.decided = max(n.decided, ballot)
 
 	same := commonPrefix(n.log, log)
 	if same < len(n.log) {

@@ -16,7 +16,8 @@ func (w *World) Resign(id int) {
 	if !n.up || n.state != Master || n.resigning {
 		return
 	}
-	n.resigning, n.replaced = true, true
+	n.resigning = true
+	n.replaced = true
 	n.finishResignation(n.term, w.now.Add(resignTimeout))
 }
 

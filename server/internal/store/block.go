@@ -89,7 +89,8 @@ func nextStored(records []byte) (s storedRecord, rest []byte, err error) {
 		return s, nil, errNoRecord
 	}
 
-	s.raw, rest = records[:size], records[size:]
+	s.raw = records[:size]
+	rest = records[size:]
 	s.kind = Kind(s.raw[4])
 	number := func(i int) int64 { return int64(binary.BigEndian.Uint64(s.raw[5+8*i:])) }
 	s.stream = uint64(number(0))
@@ -232,7 +233,8 @@ func (w *blockWriter) add(r stagedRecord) error {
 				return err
 			}
 		case s.open:
-			s.entry.last, s.entry.commit = e.last, e.commit
+			s.entry.last = e.last
+			s.entry.commit = e.commit
 		default:
 			s.entry = e
 			s.open = true

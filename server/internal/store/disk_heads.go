@@ -219,7 +219,8 @@ func (f *indexCursor) parse(k, v []byte) (e indexEntry, ok bool, err error) {
 func (f *indexCursor) last(h *head) error {
 	e, ok, err := f.at(DeletedNumber)
 	if ok && e.first == DeletedNumber {
-		h.tombstoned, h.commit = true, e.commit
+		h.tombstoned = true
+		h.commit = e.commit
 		e, ok, err = f.at(DeletedNumber - 1)
 	}
 	if ok {
@@ -232,7 +233,8 @@ func (f *indexCursor) last(h *head) error {
 // asOf rewinds h to the stream's state at position at. It uses a binary search, because many events may have been
 // written since.
 func (f *indexCursor) asOf(h *head, at int64) error {
-	h.tombstoned, h.commit = false, -1
+	h.tombstoned = false
+	h.commit = -1
 
 	// Search for the last event that existed at the given position. Event number "before" is always old enough, and
 	// event number "beyond" is always too new.
@@ -260,7 +262,8 @@ func (f *indexCursor) asOf(h *head, at int64) error {
 			return err
 		}
 		if last >= 0 {
-			h.last, h.commit = last, commit
+			h.last = last
+			h.commit = commit
 			return nil
 		}
 		beyond = e.first

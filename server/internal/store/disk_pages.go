@@ -127,7 +127,8 @@ func (p *pageFile) readFreeList() ([]byte, error) {
 	const large = 0xFFFF // this count means that the real count is stored in front of the page numbers
 	count, ids := uint64(binary.NativeEndian.Uint16(page[10:])), page[pageHeaderSize:]
 	if count == large {
-		count, ids = uint64At(ids, 0), ids[8:]
+		count = uint64At(ids, 0)
+		ids = ids[8:]
 	}
 	if binary.NativeEndian.Uint16(page[8:]) != freeListPage || count > uint64(len(ids)/8) {
 		return nil, fmt.Errorf("%w: page %d is not a list of free pages", ErrDamaged, p.freeList)
@@ -165,7 +166,9 @@ func elements(page []byte) (all []element, isLeaf bool, err error) {
 		from, keySize, valueSize := uint32At(head, 0), uint32At(head, 4), uint64(0)
 		if isLeaf {
 			e.isBucket = from&bucketFlag != 0
-			from, keySize, valueSize = uint32At(head, 4), uint32At(head, 8), uint32At(head, 12)
+			from = uint32At(head, 4)
+			keySize = uint32At(head, 8)
+			valueSize = uint32At(head, 12)
 		} else {
 			e.page = uint64At(head, 8)
 		}

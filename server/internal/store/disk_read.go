@@ -56,7 +56,8 @@ func (p *page) release() {
 		clear(p.found[:cap(p.found)])
 		clear(p.recordBuf[:cap(p.recordBuf)])
 		clear(p.matches[:cap(p.matches)])
-		p.name, p.typ = "", ""
+		p.name = ""
+		p.typ = ""
 		lentPages.Put(p)
 	}
 }

@@ -120,7 +120,8 @@ func (b *scavengedBlock) apply(tx *bbolt.Tx) error {
 
 		remove := b.removed == nil
 		if len(gone) > 0 && int(gone[0]) == i {
-			remove, gone = true, gone[1:]
+			remove = true
+			gone = gone[1:]
 		}
 
 		if s.kind == Event {
@@ -192,6 +193,7 @@ func (e *keptEntry) put(streams *bbolt.Bucket, stream uint64, block Position) er
 	if !e.kept {
 		return streams.Delete(entry.key())
 	}
-	entry.last, entry.commit = e.last, e.commit
+	entry.last = e.last
+	entry.commit = e.commit
 	return streams.Put(entry.key(), entry.value())
 }

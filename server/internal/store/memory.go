@@ -213,7 +213,8 @@ func (m *Memory) findOrAdd(name string) *stream {
 func (s *stream) last(at int64) (number int64, tombstoned bool) {
 	events := s.events.upTo(at)
 	if n := events.n; n > 0 && events.at(n-1).Number == DeletedNumber {
-		events.n, tombstoned = n-1, true
+		events.n = n - 1
+		tombstoned = true
 	}
 	if events.n == 0 {
 		return -1, tombstoned

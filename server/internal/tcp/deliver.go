@@ -122,13 +122,15 @@ func (c *session) deliver(sub *subscription, v core.View, b *batch) (more bool, 
 
 		matched := sub.stream != "" || !c.server.dialect.HiddenFromAll(r.Stream)
 		if matched {
-			if matched, filterErr = sub.filter.Matches(r); filterErr != nil {
+			matched, filterErr = sub.filter.Matches(r)
+			if filterErr != nil {
 				return false
 			}
 		}
 		if matched {
 			var out core.Resolved
-			if out, encodeErr = v.EventForSubscription(r, sub.resolve, narrow); encodeErr != nil {
+			out, encodeErr = v.EventForSubscription(r, sub.resolve, narrow)
+			if encodeErr != nil {
 				return false
 			}
 			b.events, encodeErr = appendAppeared(b.events, sub.id, &out, r.Position())

@@ -20,9 +20,11 @@ func (c *session) denied(f *messages.Frame, u *access.User) bool {
 	right, stream := access.Read, ""
 	switch f.Command {
 	case messages.WriteEvents, messages.TransactionStart:
-		right, stream = access.Write, textField(f.Body, 1)
+		right = access.Write
+		stream = textField(f.Body, 1)
 	case messages.DeleteStream:
-		right, stream = access.Delete, textField(f.Body, 1)
+		right = access.Delete
+		stream = textField(f.Body, 1)
 	case messages.ReadEvent, messages.ReadStreamEventsForward, messages.ReadStreamEventsBackward,
 		messages.SubscribeToStream, messages.FilteredSubscribeToStream:
 		stream = textField(f.Body, 1)

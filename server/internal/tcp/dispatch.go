@@ -223,7 +223,9 @@ func commandName(d *core.Rules, command messages.Command) string {
 
 	name, isNodeCommand := nodeCommands[command]
 	if renamed, ok := renamedCommands[command]; ok && d.Generation >= core.Generation20 {
-		name, isNodeCommand, known = renamed, renamed != "", false
+		name = renamed
+		isNodeCommand = renamed != ""
+		known = false
 	}
 
 	switch {

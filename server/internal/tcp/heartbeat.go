@@ -96,7 +96,8 @@ func (w *heartbeatWatch) check() {
 		reads := w.reads.Load()
 		switch {
 		case !w.silent(reads):
-			w.lastReads, waiting = reads, false
+			w.lastReads = reads
+			waiting = false
 			w.timer.Reset(heartbeatInterval)
 		case waiting:
 			w.end(errNoHeartbeat)
@@ -123,7 +124,8 @@ func (w *heartbeatWatch) checkRegularly() {
 		if (silent || sent == written) && !w.sendRequest() {
 			return
 		}
-		w.lastReads, written = reads, sent
+		w.lastReads = reads
+		written = sent
 		if !silent {
 			w.timer.Reset(heartbeatInterval)
 			continue

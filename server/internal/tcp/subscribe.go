@@ -129,7 +129,8 @@ func (sub *subscription) start() (*pb.SubscriptionConfirmation, error) {
 	// Deliver no events from a deleted stream. Its metadata stream counts as deleted too. That one may still get
 	// events, but their numbers are below the last event number that we report here.
 	if info.Deleted {
-		last, sub.number = messages.DeletedNumber, noNumber
+		last = messages.DeletedNumber
+		sub.number = noNumber
 	}
 	last = sub.session.numberForClient(last)
 	confirmation.LastEventNumber = &last

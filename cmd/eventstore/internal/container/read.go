@@ -60,7 +60,8 @@ func readFlags(args []string) (flags []flag) {
 			name = ""
 		case joined:
 		case strings.HasSuffix(name, "+"), strings.HasSuffix(name, "-"):
-			name, value = name[:len(name)-1], strconv.FormatBool(strings.HasSuffix(name, "+"))
+			value = strconv.FormatBool(strings.HasSuffix(name, "+"))
+			name = name[:len(name)-1]
 		case len(args) > 1 && !strings.HasPrefix(args[1], "--"):
 			value, n = args[1], 2
 		default:

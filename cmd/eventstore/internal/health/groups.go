@@ -43,7 +43,8 @@ func (k *check) checkGroup(ctx context.Context, a *admin.Admin, g *admin.Group) 
 				k.addUnknown("The progress", &s.Item, err)
 				return false
 			}
-			g, s = &now, groupSample(&now)
+			g = &now
+			s = groupSample(&now)
 			return true
 		})
 	}

@@ -167,7 +167,8 @@ func (k *check) readStream(ctx context.Context, stream string) (storedListener, 
 			break
 		}
 		if i == 0 {
-			l.Record, l.written = *r, page.Events[i].Original().Created
+			l.Record = *r
+			l.written = page.Events[i].Original().Created
 		}
 		l.usesLease = l.usesLease || r.TTL > 0
 	}
@@ -200,7 +201,8 @@ func (k *check) checkListener(ctx context.Context, first storedListener) Listene
 			return false
 		}
 		if !now.written.IsZero() { // keep the old record if the listener has just been deleted
-			*l, s = now, k.listenerSample(ctx, &now)
+			*l = now
+			s = k.listenerSample(ctx, &now)
 		}
 		return true
 	}

@@ -42,7 +42,9 @@ func (k *check) checkNodes(ctx context.Context, a *admin.Admin) bool {
 
 	hasLeader := false
 	for i := range members {
-		hasLeader = hasLeader || members[i].Alive && gossipdoc.IsLeader(members[i].State)
+		if members[i].Alive && gossipdoc.IsLeader(members[i].State) {
+			hasLeader = true
+		}
 		item := nodeItem(&members[i])
 		if !isUnresponsive || item.Name != addr {
 			k.add(item)

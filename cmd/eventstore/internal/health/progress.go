@@ -84,12 +84,14 @@ func (h *history) add(s *sample) progressState {
 
 	hasGrown := !s.mayHaveBacklog()
 	for name, n := range s.counters {
-		before, ok := t.counters[name]
-		hasGrown = hasGrown || ok && n > before
+		if before, ok := t.counters[name]; ok && n > before {
+			hasGrown = true
+		}
 	}
 	switch {
 	case hasGrown:
-		t.progressed, t.baseline = now, s.deliveries
+		t.progressed = now
+		t.baseline = s.deliveries
 	case s.deliveries > t.deliveries && s.deliveries-t.baseline < s.perCheckpoint:
 		t.delivered = now
 	case (s.deliveries-t.baseline)/2 >= s.perCheckpoint:

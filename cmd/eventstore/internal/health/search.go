@@ -87,14 +87,16 @@ func (k *check) planSearch(ctx context.Context, projections []admin.Projection) 
 	}
 	// Restart the search if the log has shrunk (a restored backup), or if too many unsearched ranges have piled up.
 	if last.Position.Compare(s.head) < 0 || len(s.spans) >= maxSpans {
-		s.head, s.spans = eventstore.Position{}, nil
+		s.head = eventstore.Position{}
+		s.spans = nil
 	}
 
 	// Take a shortcut if a projection links events by type ($et-). Then scan only the log that it has not reached yet.
 	if s.head == (eventstore.Position{}) {
 		linked, isLinked := linkedByType(projections)
 		if isLinked {
-			s.head, s.spans = linked, []span{{stream: "$et-" + checkpoints.Type, from: eventstore.End}}
+			s.head = linked
+			s.spans = []span{{stream: "$et-" + checkpoints.Type, from: eventstore.End}}
 		}
 	}
 
@@ -103,7 +105,8 @@ func (k *check) planSearch(ctx context.Context, projections []admin.Projection) 
 	if !k.Client.Transport().Protocol().FillsFilteredPages {
 		log.filter = eventstore.EventTypePrefix(checkpoints.Type)
 	}
-	s.head, s.spans = last.Position, slices.Insert(s.spans, 0, log)
+	s.head = last.Position
+	s.spans = slices.Insert(s.spans, 0, log)
 	return nil
 }
 
@@ -161,9 +164,11 @@ func (k *check) readSpan(ctx context.Context, s *span, found func(stream string)
 		}
 	}
 
-	s.from, s.size = page.Next, page.NextCount
+	s.from = page.Next
+	s.size = page.NextCount
 	next, isPosition := page.Next.Position()
-	return page.End || isPosition && next.Compare(s.downTo) < 0, nil
+	isPastLimit := isPosition && next.Compare(s.downTo) < 0
+	return page.End || isPastLimit, nil
 }
 
 func (s *search) add(stream string) {

@@ -59,7 +59,8 @@ func (s *scan) run(ctx context.Context, q *request, visit func(eventstore.Resolv
 			read += len(e.Stream) + len(e.Type) + len(e.Data) + len(e.Metadata)
 			s.count++
 			if !visit(r) {
-				s.next, s.end = r.Checkpoint(), page.End && i == len(page.Events)-1
+				s.next = r.Checkpoint()
+				s.end = page.End && i == len(page.Events)-1
 				return nil
 			}
 		}
@@ -135,9 +136,12 @@ func events(ctx context.Context, q *request) (any, error) {
 	// If the user entered the name of a secondary index, read $all. Servers offer an index only as a filter on $all.
 	switch {
 	case index.IsName(s.stream):
-		s.stream, s.index, prefix = eventstore.AllStreams, s.stream, ""
+		s.index = s.stream
+		s.stream = eventstore.AllStreams
+		prefix = ""
 	case s.stream == eventstore.AllStreams && index.IsName(prefix):
-		s.index, prefix = prefix, ""
+		s.index = prefix
+		prefix = ""
 	}
 	if s.stream == eventstore.AllStreams {
 		filter := allFilter{prefix: prefix, typ: typ, correlation: id, isIndex: s.index != ""}
@@ -280,7 +284,8 @@ func correlation(ctx context.Context, q *request) (any, error) {
 		if s.backward {
 			slices.Reverse(found)
 		}
-		searched, complete = searched+s.count, complete && s.end
+		searched += s.count
+		complete = complete && s.end
 	}
 	return map[string]any{"events": found, "searched": searched, "complete": complete}, nil
 }

@@ -251,7 +251,8 @@ func (x *translator) findSkipped(ctx context.Context) (cause skipCause, at event
 		ref := x.seen.refOf(e)
 		switch {
 		case x.plan.copies(ref) && x.handled.has(ref):
-			cause, at = skippedBySource, e.Checkpoint()
+			cause = skippedBySource
+			at = e.Checkpoint()
 		case x.plan.copies(ref) && laterInSource[ref]:
 			cause = skippedByTarget
 		case ref.mustDeliver() && !x.plan.sourceHas(ref.stream):

@@ -256,9 +256,11 @@ func (t *fileSink) addStates(p *streamcopy.Plan) error {
 		metadata := p.MetadataFor(s, &s.To)
 		switch {
 		case s.From.Hard:
-			r.Deleted, metadata = "hard", nil
+			r.Deleted = "hard"
+			metadata = nil
 		case s.From.Soft:
-			r.Deleted, metadata = "soft", s.From.Metadata
+			r.Deleted = "soft"
+			metadata = s.From.Metadata
 		}
 		r.MetadataBase64 = metadata
 		if utf8.Valid(metadata) {

@@ -90,7 +90,8 @@ func (t *fileSink) addGroup(g *group, handled *Handled) error {
 		}
 		size += need
 		if size > partSize {
-			parts, size = append(parts, GroupPart{}), need
+			parts = append(parts, GroupPart{})
+			size = need
 		}
 
 		part := &parts[len(parts)-1]

@@ -178,7 +178,9 @@ func (t *serverSink) storeGroup(ctx context.Context, g *group, c *groupCopy, tra
 	command, conflict, where := messages.CreatePersistentSubscription, persistent.ErrGroupExists, g.Where.Where()
 	c.record.Starts = []string{start.String()}
 	if c.group != nil {
-		command, conflict, where = messages.UpdatePersistentSubscription, persistent.ErrGroupNotFound, eventstore.Filter{}
+		command = messages.UpdatePersistentSubscription
+		conflict = persistent.ErrGroupNotFound
+		where = eventstore.Filter{}
 		c.record.Starts = append(c.record.Starts, c.group.From.String())
 	}
 	if err := t.writeRecord(ctx, c); err != nil {

@@ -156,7 +156,8 @@ func (f *serverSource) readHidden(ctx context.Context, p *plan) error {
 
 		s.err = nil
 		if errors.Is(err, eventstore.ErrAccessDenied) || errors.Is(err, eventstore.ErrStreamDeleted) {
-			s.err, err = err, nil
+			s.err = err
+			err = nil
 		}
 		return err
 	})

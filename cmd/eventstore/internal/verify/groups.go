@@ -180,11 +180,16 @@ func (v *Verifier) compareGroups(ctx context.Context, r *Report) error {
 	}
 	for i := range stored[target] {
 		key := keyOf(&stored[target][i])
-		if s := v.byName[key.stream]; byKey[key] != nil {
+		s := v.byName[key.stream]
+		isOnSourceStream := s != nil && s.inSource
+		isOnComparedStream := isOnSourceStream || scope.OfServer(key.stream)
+
+		switch {
+		case byKey[key] != nil:
 			byKey[key].in[target] = &stored[target][i]
-		} else if v.standalone && (s != nil && s.inSource || scope.OfServer(key.stream)) {
+		case v.standalone && isOnComparedStream:
 			v.add(r, key.String(), differs("it exists only on the target; delete it there, or pass --no-groups"))
-		} else {
+		default:
 			v.notes.Add(noteGroupOnly, key.String())
 		}
 	}
@@ -277,7 +282,8 @@ func (v *Verifier) addGroup(ctx context.Context, r *Report, g *group) error {
 		p = differs("on the target it would skip %s, which it has not handled in the source; if only a test has used it on the target, "+
 			"delete it there", g.skipped)
 	case g.repeated != "" && g.resume[source].exact:
-		p, harmless = behind("on the target it would receive %s again, which it has already handled in the source", g.repeated), true
+		p = behind("on the target it would receive %s again, which it has already handled in the source", g.repeated)
+		harmless = true
 	default:
 		return nil
 	}

@@ -198,7 +198,8 @@ func (s *stream) record(index int, r *eventstore.ResolvedEvent, isMetadata bool)
 	e, t := r.Event, &s.in[index]
 	switch {
 	case isMetadata:
-		t.metadata, t.deleted = metadataOf(e), 0
+		t.metadata = metadataOf(e)
+		t.deleted = 0
 		if t.metadata.softDeleted() {
 			t.deleted = r.Position.Commit
 		}
@@ -206,7 +207,8 @@ func (s *stream) record(index int, r *eventstore.ResolvedEvent, isMetadata bool)
 			t.metadata.data = other.data // share equal bytes to save memory
 		}
 	case e.Type == "$streamDeleted" && e.Number >= math.MaxInt32:
-		t.deleted, t.hard = r.Position.Commit, true
+		t.deleted = r.Position.Commit
+		t.hard = true
 	case e.Number <= t.last:
 		if s.duplicates == nil {
 			s.duplicates = make(map[int64]bool)

@@ -93,7 +93,8 @@ func differentKey(from, to *metadata) string {
 	// an old source server ignores. If the source does enforce the limits, comparing the events will show that.
 	quoted := to.quotes(from)
 	if quoted {
-		want.MaxAge, want.MaxCount = 0, 0
+		want.MaxAge = 0
+		want.MaxCount = 0
 	}
 	switch {
 	case want.MaxAge != got.MaxAge:

@@ -85,7 +85,8 @@ func (w *walk) advance(ctx context.Context, v *Verifier) error {
 		}
 
 		w.take()
-		w.event, w.position = v.shared(r.Event), r.Position
+		w.event = v.shared(r.Event)
+		w.position = r.Position
 		if w.event.stream != nil {
 			return nil
 		}
@@ -99,7 +100,8 @@ func (w *walk) advance(ctx context.Context, v *Verifier) error {
 // It also saves pairs of matching log positions, which we need later to compare the checkpoints of groups.
 func (v *Verifier) compareOrder(ctx context.Context) error {
 	o := &v.order
-	if v.to.logDenied || v.Unordered && !v.Groups {
+	needsOrder := !v.Unordered || v.Groups
+	if v.to.logDenied || !needsOrder {
 		return nil
 	}
 

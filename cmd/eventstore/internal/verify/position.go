@@ -64,7 +64,8 @@ func (d *side) readResumePoint(ctx context.Context, g *groupconfig.Group, useChe
 		if !known {
 			return p, "they start at the end of the stream and their creation time is unknown", nil
 		}
-		p.at, p.exact = eventstore.At(created.last+1), created.exact
+		p.at = eventstore.At(created.last + 1)
+		p.exact = created.exact
 		if scope.Renumbered(g.Stream) {
 			p.at = eventstore.AfterPosition(created.position)
 		}
@@ -100,7 +101,8 @@ func (v *Verifier) findResumePoints(ctx context.Context, g *group) (*problem, er
 		if s.in[source].hard {
 			return nil, nil
 		}
-		want, got = max(want, first), max(got, first)
+		want = max(want, first)
+		got = max(got, first)
 	}
 
 	if got > want {
@@ -174,7 +176,8 @@ func (d *side) awaitLink(ctx context.Context, stream string, number int64, wait 
 
 		_, last, err := d.readLast(ctx, stream)
 		if last > before {
-			before, grown = last, time.Now()
+			before = last
+			grown = time.Now()
 		}
 		if err != nil || time.Since(grown) > projectionTimeout {
 			return nil, err

@@ -61,7 +61,8 @@ func (d *side) open(stream string, from eventstore.Checkpoint, opts ...eventstor
 // openLog returns a cursor over the events of $all whose positions p satisfy after < p <= upTo.
 func (d *side) openLog(after, upTo eventstore.Position, filter eventstore.ReadOption) *cursor {
 	c := d.open(eventstore.AllStreams, eventstore.Start, filter)
-	c.upTo, c.ended = upTo, upTo.Compare(after) <= 0
+	c.upTo = upTo
+	c.ended = upTo.Compare(after) <= 0
 	if after != beforeLog {
 		c.from = eventstore.AfterPosition(after)
 	}
@@ -88,7 +89,8 @@ func (c *cursor) head(ctx context.Context) (*eventstore.ResolvedEvent, error) {
 	if e := &c.events[0]; !e.All || e.Position.Compare(c.upTo) <= 0 {
 		return e, nil
 	}
-	c.events, c.ended = nil, true
+	c.events = nil
+	c.ended = true
 	return nil, nil
 }
 
@@ -126,7 +128,8 @@ func (c *cursor) fetch(ctx context.Context) error {
 		c.ended = true
 		c.last = max(c.last, page.Last)
 	case errors.Is(err, eventstore.ErrStreamDeleted):
-		c.presence, c.ended = hardDeleted, true
+		c.presence = hardDeleted
+		c.ended = true
 	case err != nil:
 		return &readError{c.side, err}
 	default:
@@ -135,7 +138,8 @@ func (c *cursor) fetch(ctx context.Context) error {
 		c.last = max(c.last, page.Last)
 		c.single = c.single && len(page.Events) == 0
 		next, inLog := page.Next.Position()
-		c.ended = page.End || inLog && next.Compare(c.upTo) > 0
+		isPastLimit := inLog && next.Compare(c.upTo) > 0
+		c.ended = page.End || isPastLimit
 	}
 	return nil
 }

@@ -72,7 +72,8 @@ func (v *Verifier) compareChanged(ctx context.Context) error {
 			s.last = s.in[source].last
 			s.problem = nil
 		case !v.standalone && s.deletedInLogs() && beyondSample(&deleted):
-			s.first, s.problem = math.MaxInt64, nil
+			s.first = math.MaxInt64
+			s.problem = nil
 		case s.unread > longStream:
 			long = append(long, s)
 		default:
@@ -97,7 +98,8 @@ func (v *Verifier) compareChanged(ctx context.Context) error {
 
 	v.failed = slices.DeleteFunc(v.failed, func(s *stream) bool { return s.changed })
 	for _, s := range v.changed {
-		s.changed, s.unread = false, 0
+		s.changed = false
+		s.unread = 0
 		if s.problem != nil {
 			v.failed = append(v.failed, s)
 		}
@@ -149,11 +151,13 @@ func (v *Verifier) compareStream(ctx context.Context, s *stream) (*problem, erro
 		from.skipTo(s.last)
 		to.skipTo(s.last)
 	} else if s.last >= 0 {
-		from.single, to.single = true, true
+		from.single = true
+		to.single = true
 	}
 
 	inEvents, err := v.compareEvents(ctx, s, from, to)
-	if err != nil || !s.inSource || inEvents != nil && inEvents.permanent {
+	differsPermanently := inEvents != nil && inEvents.permanent
+	if err != nil || !s.inSource || differsPermanently {
 		return inEvents, err
 	}
 

@@ -168,7 +168,8 @@ func (v *Verifier) finishRound(ctx context.Context, last bool) (Report, error) {
 	}
 
 	v.progress.Done.Store(endOfRound) // fill the progress bar, which usually stops just short of the end
-	r.Events, r.Notes = v.events.Load(), v.notes.List()
+	r.Events = v.events.Load()
+	r.Notes = v.notes.List()
 	return r, r.err()
 }
 

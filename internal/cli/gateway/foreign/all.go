@@ -117,21 +117,27 @@ func (r *read) serveAll(ctx context.Context) error {
 	case bridge.IsDenied(err):
 		r.BeginPage()
 		w.start = endOfAll
-		page.Result, page.Error = messages.ReadAllAccessDenied, textDenied
+		page.Result = messages.ReadAllAccessDenied
+		page.Error = textDenied
 	case isRejected:
 		r.BeginPage()
-		page.Result, page.Error = messages.ReadAllError, servertext.ReadAllError(rejection)
+		page.Result = messages.ReadAllError
+		page.Error = servertext.ReadAllError(rejection)
 	case err != nil:
 		return err
 	case r.ExceedsFrame():
-		page.Result, page.Error = messages.ReadAllError, textExceedsFrame
+		page.Result = messages.ReadAllError
+		page.Error = textExceedsFrame
 	}
 
 	if page.Result != messages.ReadAllSuccess {
-		w.next, w.end = endOfAll, false
+		w.next = endOfAll
+		w.end = false
 	}
-	page.Commit, page.Prepare = w.start.Commit, w.start.Prepare
-	page.NextCommit, page.NextPrepare = w.next.Commit, w.next.Prepare
+	page.Commit = w.start.Commit
+	page.Prepare = w.start.Prepare
+	page.NextCommit = w.next.Commit
+	page.NextPrepare = w.next.Prepare
 	tail := page.AppendTo(nil)
 	if filtered != nil {
 		page.EndOfStream = w.end
@@ -154,7 +160,8 @@ func (r *read) fillWhole(ctx context.Context, request messages.AllRead, w *whole
 	// Ask the server where the log ends. An unfiltered backward read learns that from its first event instead.
 	case w.start == endOfAll && !firstEventShowsEnd:
 		last, err := r.LastOfAll(ctx)
-		w.start, w.next = endMarker(last), endMarker(last)
+		w.start = endMarker(last)
+		w.next = endMarker(last)
 		if err != nil || !request.Backward {
 			w.end = w.capacity > 0
 			return err
@@ -164,7 +171,8 @@ func (r *read) fillWhole(ctx context.Context, request messages.AllRead, w *whole
 	from := exactStart(tcpext.Position{Commit: request.Commit, Prepare: request.Prepare}, request.Backward)
 	for w.HasCapacity() && w.window > 0 && !w.end {
 		m := request
-		m.Commit, m.Prepare = from.Commit, from.Prepare
+		m.Commit = from.Commit
+		m.Prepare = from.Prepare
 		m.Count = w.capacity
 		if w.matches != nil {
 			m.Count = min(w.window, maxCount)
@@ -177,14 +185,16 @@ func (r *read) fillWhole(ctx context.Context, request messages.AllRead, w *whole
 		w.end = part.IsEnd
 		switch {
 		case part.Events > 0, !m.Backward && part.Next != from:
-			from, w.next = part.Next, part.Next
+			from = part.Next
+			w.next = part.Next
 		case !part.IsEnd:
 			return bridge.ErrEndedEarly
 		}
 	}
 
 	if w.start == endOfAll { // the log has no events
-		w.start, w.next = tcpext.Position{}, tcpext.Position{}
+		w.start = tcpext.Position{}
+		w.next = tcpext.Position{}
 	}
 	return nil
 }

@@ -30,7 +30,8 @@ func (r *read) serveStream(ctx context.Context) error {
 	case err != nil:
 		return err
 	case page.Result == messages.ReadStreamAccessDenied:
-		page.Last, page.Error = 0, textDenied
+		page.Last = 0
+		page.Error = textDenied
 	case r.ExceedsFrame():
 		page = messages.StreamPage{Result: messages.ReadStreamError, Error: textExceedsFrame, Next: -1, Last: -1, EndOfStream: true, LastCommit: -1}
 	}
@@ -169,16 +170,19 @@ func (r *read) forwardPage(ctx context.Context, s *streamRange) (messages.Stream
 	page, end := messages.StreamPage{Last: s.last}, s.limit()
 	switch {
 	case s.lastAdded >= 0:
-		page.Next, page.EndOfStream = s.lastAdded+1, s.lastAdded >= s.last
+		page.Next = s.lastAdded + 1
+		page.EndOfStream = s.lastAdded >= s.last
 	case s.firstNumber <= end:
-		page.Next, page.EndOfStream = min(end, s.last)+1, end >= s.last
+		page.Next = min(end, s.last) + 1
+		page.EndOfStream = end >= s.last
 	case s.firstNumber != s.last+1: // the whole range lies before the first event that still exists
 		page.Next = s.firstNumber
 	// All of the stream's events have been removed. Imitate a real TCP server, which reports the end of the stream if
 	// they expired, but not if they were truncated.
 	default:
 		lowest, _, err := r.lowestNumber(ctx, s)
-		page.Next, page.EndOfStream = s.firstNumber, lowest <= end
+		page.Next = s.firstNumber
+		page.EndOfStream = lowest <= end
 		return page, err
 	}
 	return page, nil
