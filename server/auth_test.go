@@ -51,11 +51,11 @@ func TestUsersThatChange(t *testing.T) {
 	is(messages.NotAuthenticated)
 }
 
-// TestOnlyTheFirstPasswordMatchesInFIPSMode checks a server that may not use SHA-1, and so cannot hash passwords.
-func TestOnlyTheFirstPasswordMatchesInFIPSMode(t *testing.T) {
+// TestPasswordsInFIPSMode checks a server that may not use SHA-1.
+func TestPasswordsInFIPSMode(t *testing.T) {
 	const mode = "fips140=only"
 	if os.Getenv("GODEBUG") != mode {
-		again := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^TestOnlyTheFirstPasswordMatchesInFIPSMode$")
+		again := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^TestPasswordsInFIPSMode$")
 		again.Env = append(os.Environ(), "GODEBUG="+mode)
 		out, err := again.CombinedOutput()
 		require.NoError(t, err, "%s", out)
@@ -65,28 +65,27 @@ func TestOnlyTheFirstPasswordMatchesInFIPSMode(t *testing.T) {
 	n := run(t)
 	p := n.peer(t)
 	ping := messages.Raw(messages.Ping, nil)
-	require.Equal(t, messages.Pong, p.call(ping).command, "anonymous clients need no hash")
+	admin := &access.User{Login: "admin", Roles: []string{access.RoleAdmins}}
+	require.Equal(t, users.Success, n.users.Create(admin, "u", "U", "1", nil))
+	require.Equal(t, users.Success, n.users.ChangePassword("u", "1", "2"))
+	require.Equal(t, users.Success, n.users.ResetPassword(admin, "ops", "new"))
 
-	// Earlier releases stored this hash in FIPS mode.
-	old := core.JSONEvent("$UserCreated", []byte(`{"loginName":"old","salt":"AAAAAAAAAAAAAAAAAAAAAA==","hash":"-"}`))
-	result, err := n.core.WriteEvent("$user-old", core.ExpectAny, old)
-	require.NoError(t, err)
-	require.Equal(t, messages.Success, result)
-
-	for _, login := range []string{"admin", "ops", "old"} {
-		for _, password := range []string{"wrong", "-"} {
-			require.Equal(t, messages.NotAuthenticated, p.call(ping, login, password).command, "%s:%s", login, password)
-			require.Equal(t, users.Unauthorized, n.users.ChangePassword(login, password, "new"))
-		}
+	// An earlier release stored the first hash in FIPS mode. The second is the SHA-1 hash of changeit.
+	for login, hash := range map[string]string{"lost": "-", "sha1": "0AdHzXKgS0yRqp/ygox4449ljIQ="} {
+		data := `{"loginName":"` + login + `","salt":"WNdk2ErIO8QXGH3Fo0EkCw==","hash":"` + hash + `"}`
+		result, err := n.core.WriteEvent("$user-"+login, core.ExpectAny, core.JSONEvent("$UserCreated", []byte(data)))
+		require.NoError(t, err)
+		require.Equal(t, messages.Success, result)
 	}
 
-	require.Equal(t, messages.NotAuthenticated, p.call(ping, "old", users.FirstPassword).command)
-	require.Equal(t, messages.Pong, p.call(ping, "admin", users.FirstPassword).command)
-	require.Equal(t, messages.Pong, p.call(ping, "ops", users.FirstPassword).command)
-
-	admin := &access.User{Login: "admin", Roles: []string{access.RoleAdmins}}
-	before := n.core.Store.Tip()
-	require.Equal(t, users.Failed, n.users.Create(admin, "u", "U", "new", nil))
-	require.Equal(t, users.Failed, n.users.ResetPassword(admin, "ops", "new"))
-	require.Equal(t, before, n.core.Store.Tip(), "nothing is written")
+	right := map[string]string{"admin": users.FirstPassword, "ops": "new", "u": "2"}
+	for _, login := range []string{"admin", "ops", "u", "lost", "sha1"} {
+		for _, password := range []string{"-", "1", "2", "new", users.FirstPassword} {
+			want := messages.NotAuthenticated
+			if password == right[login] {
+				want = messages.Pong
+			}
+			require.Equal(t, want, p.call(ping, login, password).command, "%s:%s", login, password)
+		}
+	}
 }

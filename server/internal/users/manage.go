@@ -57,18 +57,18 @@ const (
 	FirstPassword = "changeit"
 )
 
+// opsLogin is the login of the other built-in user.
+const opsLogin = "ops"
+
 // builtInUsers returns the users that every new database starts with. The result is cached because hashing their
 // passwords is slow and tests start many servers.
 var builtInUsers = sync.OnceValue(func() []storedUser {
 	builtIn := []storedUser{
 		{LoginName: AdminLogin, FullName: "Event Store Administrator", Groups: []string{access.RoleAdmins}},
-		{LoginName: "ops", FullName: "Event Store Operations", Groups: []string{access.RoleOps}},
+		{LoginName: opsLogin, FullName: "Event Store Operations", Groups: []string{access.RoleOps}},
 	}
 	for i := range builtIn {
-		if err := builtIn[i].setPassword(FirstPassword); err != nil {
-			builtIn[i].Salt = firstSalt
-			builtIn[i].Hash = firstHash
-		}
+		builtIn[i].setPassword(FirstPassword)
 	}
 	return builtIn
 })
@@ -116,9 +116,7 @@ func (u *Service) Create(by *access.User, login, fullName, password string, grou
 	}
 
 	data := storedUser{LoginName: login, FullName: fullName, Groups: groups}
-	if err := data.setPassword(password); err != nil {
-		return Failed
-	}
+	data.setPassword(password)
 
 	// Write the metadata first. If a user with this login was deleted earlier, this makes the stream readable again,
 	// without its old events.
@@ -179,9 +177,7 @@ func (u *Service) ResetPassword(by *access.User, login, password string) Result 
 		return Unauthorized
 	}
 	return u.change(login, true, func(d *storedUser) Result {
-		if err := d.setPassword(password); err != nil {
-			return Failed
-		}
+		d.setPassword(password)
 		return Success
 	})
 }
@@ -192,9 +188,7 @@ func (u *Service) ChangePassword(login, current, password string) Result {
 		if !u.verify(d, current) {
 			return Unauthorized
 		}
-		if err := d.setPassword(password); err != nil {
-			return Failed
-		}
+		d.setPassword(password)
 		return Success
 	})
 }

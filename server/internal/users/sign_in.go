@@ -1,12 +1,8 @@
 package users
 
 import (
-	"crypto/pbkdf2"
-	"crypto/rand"
-	"crypto/sha1" //nolint:gosec // what a real server hashes passwords with
 	"crypto/sha256"
 	"crypto/subtle"
-	"encoding/base64"
 	"encoding/json"
 	"errors"
 	"slices"
@@ -35,59 +31,6 @@ type storedUser struct {
 
 // encode returns the user as JSON, formatted the way a real server formats it.
 func (d *storedUser) encode() []byte { return dotnet.EncodeIndented(d) }
-
-// Passwords are hashed with PBKDF2, with the same parameters that a real server uses.
-const (
-	hashIterations = 1000
-	hashSize       = 20
-	saltSize       = 16
-	minSaltSize    = 8
-)
-
-// firstHash is the hash of FirstPassword with firstSalt. A server that cannot compute hashes gives it to the built-in
-// users, so that they can still sign in.
-const (
-	firstSalt = "WNdk2ErIO8QXGH3Fo0EkCw=="
-	firstHash = "0AdHzXKgS0yRqp/ygox4449ljIQ="
-)
-
-// setPassword generates a new salt and stores it together with the password's hash. It changes nothing if the
-// password cannot be hashed.
-func (d *storedUser) setPassword(password string) error {
-	salt := make([]byte, saltSize)
-	_, _ = rand.Read(salt) // rand.Read never fails
-	hash, err := hashOf(password, salt)
-	if err != nil {
-		return err
-	}
-
-	d.Salt = base64.StdEncoding.EncodeToString(salt)
-	d.Hash = hash
-	return nil
-}
-
-// verify reports whether password matches the stored hash. Hashing is deliberately slow.
-func (d *storedUser) verify(password string) bool {
-	salt, err := base64.StdEncoding.DecodeString(d.Salt)
-	if err != nil || len(salt) < minSaltSize {
-		return false
-	}
-
-	hash, err := hashOf(password, salt)
-	if err != nil {
-		return d.Hash == firstHash && password == FirstPassword
-	}
-	return subtle.ConstantTimeCompare([]byte(hash), []byte(d.Hash)) == 1
-}
-
-// hashOf returns the hash of a password in Base64. It fails if SHA-1 is forbidden, as with GODEBUG=fips140=only.
-func hashOf(password string, salt []byte) (string, error) {
-	key, err := pbkdf2.Key(sha1.New, password, salt, hashIterations, hashSize)
-	if err != nil {
-		return "", err
-	}
-	return base64.StdEncoding.EncodeToString(key), nil
-}
 
 // account is a cache entry for one version of a user. It also remembers the results of password checks.
 type account struct {
@@ -190,6 +133,12 @@ func parseUser(event *store.Record) (data storedUser, ok bool) {
 	var d *storedUser
 	if err := json.Unmarshal(core.EventData(event.Encoded), &d); err != nil || d == nil {
 		return storedUser{}, false
+	}
+
+	// We know the lost password only in the first event of a built-in user.
+	isBuiltIn := d.LoginName == AdminLogin || d.LoginName == opsLogin
+	if d.Hash == lostHash && isBuiltIn && event.Number == 0 {
+		d.setPassword(FirstPassword)
 	}
 	return *d, true
 }
