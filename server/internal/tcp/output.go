@@ -6,7 +6,6 @@ import (
 	"runtime"
 	"sync"
 	"sync/atomic"
-	"time"
 
 	"github.com/goeventstore/eventstore/messages"
 	"github.com/goeventstore/eventstore/server/internal/core"
@@ -25,14 +24,10 @@ const (
 )
 
 const (
-	chunkSize         = 32 << 10    // size of the buffers into which small frames are packed
-	maxFreeChunks     = 4           // maximum number of small-frame buffers kept for reuse
-	maxFreePageBytes  = 2 << 20     // maximum total bytes of page buffers kept for reuse
-	maxFreePageSize   = 1 << 20     // maximum size of a single page buffer kept for reuse
-	finalWriteTimeout = time.Second // timeout for the final write before a connection is closed
-
-	// pendingWriteTimeout is how long a client that has broken the protocol may take to read the earlier replies.
-	pendingWriteTimeout = 30 * time.Second
+	chunkSize        = 32 << 10 // size of the buffers into which small frames are packed
+	maxFreeChunks    = 4        // maximum number of small-frame buffers kept for reuse
+	maxFreePageBytes = 2 << 20  // maximum total bytes of page buffers kept for reuse
+	maxFreePageSize  = 1 << 20  // maximum size of a single page buffer kept for reuse
 )
 
 var errSlowReader = errors.New("the client is not reading its replies")
@@ -274,11 +269,7 @@ func (c *session) writeBatch(b *batch) bool {
 		}
 	}
 
-	if b.endCause != nil {
-		_ = c.conn.SetWriteDeadline(time.Now().Add(finalWriteTimeout))
-	}
 	err := c.write(b)
-
 	c.out.recycleBatch(b)
 	if cap(b.events) > 4*deliverLimit {
 		b.events = nil // release a buffer that a large event has inflated

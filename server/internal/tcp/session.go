@@ -175,6 +175,10 @@ func (c *session) endAfterReadError(err error) {
 	c.endWithError(err)
 }
 
+// finalWriteTimeout is how long a client that has broken the protocol may take to read its remaining replies and the
+// error.
+const finalWriteTimeout = 30 * time.Second
+
 // endWithError closes the session. If err is a protocol error, the client receives it before the socket is closed.
 func (c *session) endWithError(err error) {
 	var fault errProtocol
@@ -186,9 +190,9 @@ func (c *session) endWithError(err error) {
 	frame := messages.AppendFrameStart(nil, messages.BadRequest, fault.id, nil)
 	frame, _ = messages.EndFrame(append(frame, fault.text...), 0)
 
-	// The write goroutine may be blocked on a client that has stopped reading. Heartbeats cannot detect that client,
-	// because we no longer read from it.
-	_ = c.conn.SetWriteDeadline(time.Now().Add(pendingWriteTimeout))
+	// The client may have stopped reading, which blocks the write goroutine. Heartbeats cannot detect that, because we
+	// no longer read from the client.
+	_ = c.conn.SetWriteDeadline(time.Now().Add(finalWriteTimeout))
 	c.out.finish(frame, fault)
 }
 
