@@ -45,8 +45,8 @@ func (r *lineReader) next() ([]byte, error) {
 		return nil, err
 	}
 
-	// Fast path: skip the scan for a line that looks like one whole object.
-	if line := bytes.TrimSpace(r.rest); !r.inArray && r.rest[len(r.rest)-1] == '\n' && looksLikeObject(line) {
+	if !r.inArray && r.endsBetweenObjects() {
+		line := bytes.TrimSpace(r.rest)
 		r.advance(len(r.rest))
 		return line, nil
 	}
@@ -66,11 +66,16 @@ func (r *lineReader) next() ([]byte, error) {
 	return line.Bytes(), nil
 }
 
-// looksLikeObject reports whether line starts with {, ends with }, and has equally many of both. For speed, it also
-// counts braces inside strings. If those happen to balance the first line of a longer object, that line is mistaken for
-// the whole object, and is rejected as invalid JSON.
-func looksLikeObject(line []byte) bool {
-	return line[0] == '{' && line[len(line)-1] == '}' && bytes.Count(line, []byte("{")) == bytes.Count(line, []byte("}"))
+// endsBetweenObjects reports whether the current line ends with } and the next one begins with {, as in JSON Lines. No
+// value can continue across such a line break, so the line needs no scan. It does not wait for the next line.
+func (r *lineReader) endsBetweenObjects() bool {
+	endsWithBrace := bytes.HasSuffix(r.rest, []byte("}\n")) || bytes.HasSuffix(r.rest, []byte("}\r\n"))
+	if !endsWithBrace || r.in.Buffered() == 0 {
+		return false
+	}
+
+	next, _ := r.in.Peek(1) // the byte is buffered, so this cannot fail or overwrite r.rest
+	return next[0] == '{'
 }
 
 // isBlank reports whether c can be skipped between JSON values. This includes Ctrl-Z, which some Windows programs write
