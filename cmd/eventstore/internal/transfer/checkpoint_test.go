@@ -23,6 +23,7 @@ import (
 	"github.com/goeventstore/eventstore/internal/app/groupconfig"
 	"github.com/goeventstore/eventstore/internal/app/streamcopy"
 	"github.com/goeventstore/eventstore/internal/app/streamcopy/scope"
+	"github.com/goeventstore/eventstore/internal/protocol/tcpext"
 	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 	"github.com/goeventstore/eventstore/messages"
 	"github.com/goeventstore/eventstore/messages/pb"
@@ -382,29 +383,37 @@ func TestAGroupOnATruncatedCategory(t *testing.T) {
 	}
 }
 
-func TestATimeoutDoesNotPutACheckpointBeyondTheEnd(t *testing.T) {
-	withTwo(t, func(t *testing.T, to, from side) {
-		from.Add("a-1", "a-2")
-		synctest.Wait()
-		require.NoError(t, from.TruncateBefore(t.Context(), "$ce-a", 2))
+func TestAFailedReadDoesNotPutACheckpointBeyondTheEnd(t *testing.T) {
+	deniedByProxy := eventstoretest.Answer(messages.BadRequest, []byte(tcpext.Denied.Text("HTTP status 403")))
+	for want, fault := range map[error]eventstoretest.Fault{
+		context.DeadlineExceeded:   eventstoretest.Drop,
+		eventstore.ErrAccessDenied: deniedByProxy,
+	} {
+		withTwo(t, func(t *testing.T, to, from side) {
+			from.Add("a-1", "a-2")
+			synctest.Wait()
+			require.NoError(t, from.TruncateBefore(t.Context(), "$ce-a", 2))
 
-		// Report no last event number, as a server does over gRPC, where Intercept does not work.
-		hidden, err := proto.MarshalOptions{AllowPartial: true}.Marshal(&pb.ReadStreamEventsCompleted{
-			Result:          pb.ReadStreamEventsCompleted_NoStream.Enum(),
-			LastEventNumber: proto.Int64(-1),
-		})
-		require.NoError(t, err)
-		from.Server.Intercept(func(f *eventstoretest.Frame) eventstoretest.Fault {
-			if readsLastOf(f, "$ce-a") {
-				return eventstoretest.Answer(messages.ReadStreamEventsBackwardCompleted, hidden)
-			}
-			return eventstoretest.Pass
-		})
-		from.ignoreReadsOf("$$$ce-a")
+			// Report no last event number, as some servers do over gRPC, where Intercept does not work.
+			hidden, err := proto.MarshalOptions{AllowPartial: true}.Marshal(&pb.ReadStreamEventsCompleted{
+				Result:          pb.ReadStreamEventsCompleted_NoStream.Enum(),
+				LastEventNumber: proto.Int64(-1),
+			})
+			require.NoError(t, err)
+			from.Server.Intercept(func(f *eventstoretest.Frame) eventstoretest.Fault {
+				switch {
+				case readsLastOf(f, "$ce-a"):
+					return eventstoretest.Answer(messages.ReadStreamEventsBackwardCompleted, hidden)
+				case readsLastOf(f, "$$$ce-a"):
+					return fault
+				}
+				return eventstoretest.Pass
+			})
 
-		_, err = transfer.Translate(t.Context(), to.End(), from.End(), scope.Selection{}, "$ce-a", eventstore.After(1))
-		require.ErrorIs(t, err, context.DeadlineExceeded)
-	})
+			_, err = transfer.Translate(t.Context(), to.End(), from.End(), scope.Selection{}, "$ce-a", eventstore.After(1))
+			require.ErrorIs(t, err, want)
+		})
+	}
 }
 
 // The target has events and a delete from a first copy, which a scavenge has removed from the source since.
