@@ -161,7 +161,8 @@ func (d *draft) copyToBody(b []byte) []byte {
 }
 
 // reserveMemory reserves the append's memory in the server-wide budget, and waits if the budget is exhausted. When
-// memory is short, the server may take it back by aborting a client that stalls in the middle of its append.
+// memory is short, the server may take it back by aborting a client that stalls in the middle of its append. Waiting
+// here counts as stalling too, so an append that already holds memory may be aborted after held.IdleAfter.
 func (d *draft) reserveMemory(c *call) *rpc.Status {
 	if d.transfer != nil {
 		d.transfer.Advance()
