@@ -62,3 +62,29 @@ func TestAGroupKeepsRunningIfItsReplacementCannotStart(t *testing.T) {
 		})
 	}
 }
+
+// The leader of a cluster serves its groups even if loading has failed, and the next change stores only those that run.
+func TestAGroupThatCannotBeLoadedDoesNotEraseTheOthers(t *testing.T) {
+	network := memnet.New()
+	cfg, now := Config{Listen: network.Listen}.withDefaults()
+	memory, err := core.OpenStore("")
+	require.NoError(t, err)
+	log := &unreadable{Store: memory, stream: "$persistentsubscription-damaged::g-checkpoint"}
+	s, err := start(&cfg, log, now)
+	require.NoError(t, err)
+	t.Cleanup(func() { require.NoError(t, s.Close()) })
+
+	n := &node{Server: s, network: network}
+	n.group(t, usualGroup("damaged"))
+	n.group(t, usualGroup("healthy"))
+
+	n.groups.StopAll()
+	log.failing.Store(true)
+	require.Error(t, n.groups.Load())
+	log.failing.Store(false)
+	n.group(t, usualGroup("new"))
+
+	n.groups.StopAll()
+	require.NoError(t, n.groups.Load())
+	require.Len(t, n.groups.AllStats("healthy"), 1)
+}

@@ -1,6 +1,7 @@
 package groupservice
 
 import (
+	"cmp"
 	"encoding/json"
 	"errors"
 	"strconv"
@@ -91,6 +92,9 @@ func (s *Service) exists(stream string) bool {
 func jsonTime(t time.Time) string { return t.UTC().Format("2006-01-02T15:04:05.9999999+00:00") }
 
 // Load starts the groups that are stored in the log. Create fails until Load has been called.
+//
+// If it returns an error, the service runs with the groups that could be started. The others are still in the log, but
+// the next change to a group of the same kind stores a configuration without them.
 func (s *Service) Load() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -112,7 +116,7 @@ func usable(settings *groups.Settings) bool {
 }
 
 // load starts the groups listed in the latest event of a configuration stream. It skips groups that are invalid or
-// already running.
+// already running. If a group cannot be started, it still starts the others, and returns the first error.
 func (s *Service) load(stream string) error {
 	_, event, err := s.node.View().Event(stream, -1)
 	if err != nil || event == nil {
@@ -125,6 +129,7 @@ func (s *Service) load(stream string) error {
 		return err
 	}
 
+	var firstErr error
 	for i := range config.Entries {
 		settings := &config.Entries[i]
 		if from, err := strconv.ParseInt(settings.StartPosition, 10, 64); err == nil {
@@ -143,9 +148,10 @@ func (s *Service) load(stream string) error {
 		}
 		g, err := s.add(settings)
 		if err != nil {
-			return err
+			firstErr = cmp.Or(firstErr, err)
+			continue
 		}
 		s.readForGroup(g)
 	}
-	return nil
+	return firstErr
 }
