@@ -36,6 +36,10 @@ type storedConfig struct {
 
 // storeConfig saves the current group settings to the log, and calls done with the result. Each call saves one kind of
 // group: those that subscribe to $all if onLog is true, and all the others if it is false.
+//
+// The caller has already changed the groups in memory, and a failed write does not undo that. The change then stays in
+// effect, and the next successful call for the same kind of group saves it. If the groups are loaded before that, after
+// a restart or an election, the change may be lost.
 func (s *Service) storeConfig(u *access.User, onLog bool, done Done) {
 	stream := groupsStream
 	if onLog {
@@ -64,7 +68,7 @@ func (s *Service) storeConfig(u *access.User, onLog bool, done Done) {
 	}
 
 	// Limit the stream's length when it is first created. EventStoreDB 3.9.4 and earlier set no limit, so we set none
-	// when emulating them.
+	// when emulating them. The limit is written only once, so the stream has none if that write fails.
 	bounded := s.node.Dialect.Generation > core.Generation394
 	if bounded && !s.configStored[stream] && !s.exists(stream) {
 		metadata := core.JSONEvent(core.TypeMetadata, []byte(groupsMetadata))

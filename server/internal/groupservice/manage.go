@@ -38,6 +38,9 @@ func (r Result) Wire() byte {
 
 // Done receives the result of a change to a group. It is called exactly once: immediately if the request is rejected,
 // and otherwise by the writer when the write completes. It must not block.
+//
+// If the write fails, the result is Failed, but the change stays in effect in memory. Repeating a create then yields
+// AlreadyExists, and repeating a delete yields DoesNotExist. Neither saves the change.
 type Done func(result Result, reason string)
 
 // These are the messages that clients receive when a request fails.
@@ -191,7 +194,7 @@ func (s *Service) replace(u *access.User, old *group, settings *groups.Settings,
 		s.remove(old)
 	}
 
-	// Save the group before it reads any events. Otherwise, it could store a checkpoint for a group that is not saved.
+	// Submit the configuration before the group reads any events, so that it is written ahead of the first checkpoint.
 	s.storeConfig(u, settings.Log != nil, done)
 	s.readForGroup(g)
 }

@@ -38,7 +38,7 @@ type Service struct {
 	bySession    map[any]*list.List // each client session's consumers, as a list of *Member
 	entries      []*group           // all groups, in the order of the stored configuration
 	deleting     map[string]int     // counts the uncommitted deletes of each group's checkpoint stream
-	configStored map[string]bool    // the configuration streams that have an event, or a write pending
+	configStored map[string]bool    // the configuration streams that have an event, or had a write submitted
 	readQueue    []*group           // groups that are waiting for the Run goroutine to read more pages
 }
 
