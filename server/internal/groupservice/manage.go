@@ -39,8 +39,8 @@ func (r Result) Wire() byte {
 // Done receives the result of a change to a group. It is called exactly once: immediately if the request is rejected,
 // and otherwise by the writer when the write completes. It must not block.
 //
-// If the write fails, the result is Failed, but the change stays in effect in memory. Repeating a create then yields
-// AlreadyExists, and repeating a delete yields DoesNotExist. Neither saves the change.
+// If the write fails, the result is Failed, but the change stays in effect in memory as long as this node leads.
+// Repeating a create then yields AlreadyExists, and repeating a delete yields DoesNotExist. Neither saves the change.
 type Done func(result Result, reason string)
 
 // These are the messages that clients receive when a request fails.

@@ -20,7 +20,8 @@ const (
 const (
 	// sha256Prefix begins a hash that was made with SHA-256. Real servers cannot check such a hash.
 	sha256Prefix = "sha256:"
-	// lostHash is what earlier releases stored instead of a hash if SHA-1 was forbidden. It matches no password.
+	// lostHash is what earlier releases stored instead of a hash if SHA-1 was forbidden. It matches no password,
+	// but parseUser replaces it for an unchanged built-in user.
 	lostHash = "-"
 )
 
