@@ -103,10 +103,14 @@ func (r *partitionRun) restore() {
 	r.record("restore")
 	r.db.between(func() {
 		r.recordLoss(r.db.data.values)
-		r.wasRestoredWhole = r.wasRestoredWhole || firstEpoch(r.db.data.checkpoints["l"]) == 0
+		isWhole := firstEpoch(r.db.data.checkpoints["l"]) == 0
+		r.wasRestoredWhole = r.wasRestoredWhole || isWhole
 		r.db.restores.Add(1)
 		r.db.data = r.backup
-		if r.isBackupOfReset {
+
+		// A split that is under way goes on in the restored data. If that has partitions, it overwrites their checkpoints.
+		mayOverwrite := isWhole && firstEpoch(r.backup.checkpoints["l"]) > 0
+		if r.isBackupOfReset || mayOverwrite {
 			r.mayNeedReset.Store(true)
 		}
 	})
