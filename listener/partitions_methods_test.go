@@ -224,6 +224,33 @@ func TestPartitionsWaitAfterAResetThatCrashed(t *testing.T) {
 	})
 }
 
+// A failover undoes a reset while the next split is under way, which then overwrites a restored checkpoint.
+func TestFailedResetsDoNotReviveAnOverwrittenPartition(t *testing.T) {
+	withTeam(t, "tx", func(t *testing.T, m *team) {
+		a, _ := m.start("a")
+		m.round()
+		m.requireCaughtUp(a)
+
+		stored, err := m.cfg.Store.Load(t.Context(), "l")
+		require.NoError(t, err)
+		whole, err := checkpoints.Decode(stored)
+		require.NoError(t, err)
+		ofNextSplit := checkpoints.State{At: eventstore.Start, Epoch: whole.Layout.Last + 3}
+		require.NoError(t, m.cfg.Store.Save(t.Context(), "l/partition-4", ofNextSplit.Encode()))
+
+		errTypo := errors.New("typo")
+		for range 5 { // the team's handler fails the test if it gets an event twice
+			require.ErrorIs(t, listener.Reset(t.Context(), a, func(context.Context, *txData) error { return errTypo }), errTypo)
+			m.round()
+			time.Sleep(time.Minute)
+			require.ErrorContains(t, catchUpWithin(t, a, time.Second), "call Reset again")
+		}
+
+		require.NoError(t, listener.Reset(t.Context(), a, m.clear))
+		m.requireCaughtUp(a)
+	})
+}
+
 func TestSavingTheCheckpointMovesAllPartitions(t *testing.T) {
 	withTeam(t, "plain", func(t *testing.T, m *team) {
 		a, _ := m.start("a")
