@@ -13,6 +13,7 @@ import (
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/eventstoretest"
 	"github.com/goeventstore/eventstore/internal/app/checkpoints"
+	"github.com/goeventstore/eventstore/internal/base/pause"
 	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 	"github.com/goeventstore/eventstore/listener"
 	"github.com/goeventstore/eventstore/subscription"
@@ -240,7 +241,9 @@ func TestFailedResetsDoNotReviveAnOverwrittenPartition(t *testing.T) {
 
 		errTypo := errors.New("typo")
 		for range 5 { // the team's handler fails the test if it gets an event twice
-			require.ErrorIs(t, listener.Reset(t.Context(), a, func(context.Context, *txData) error { return errTypo }), errTypo)
+			err := listener.Reset(t.Context(), a, func(context.Context, *txData) error { return errTypo })
+			require.ErrorIs(t, err, errTypo)
+			require.ErrorContains(t, err, `"l/partition-4" is newer`)
 			m.round()
 			time.Sleep(time.Minute)
 			require.ErrorContains(t, catchUpWithin(t, a, time.Second), "call Reset again")
@@ -249,6 +252,47 @@ func TestFailedResetsDoNotReviveAnOverwrittenPartition(t *testing.T) {
 		require.NoError(t, listener.Reset(t.Context(), a, m.clear))
 		m.requireCaughtUp(a)
 	})
+}
+
+// troubledLoads is a store that calls before ahead of each Load, and returns its error.
+type troubledLoads struct {
+	listener.TxStore[*txData]
+	before func(ctx context.Context, name string) error
+}
+
+func (s troubledLoads) Load(ctx context.Context, name string) (eventstore.Checkpoint, error) {
+	if err := s.before(ctx, name); err != nil {
+		return eventstore.Start, err
+	}
+	return s.TxStore.Load(ctx, name)
+}
+
+func TestPartitionsContinueAfterAFailedResetOnATroubledStore(t *testing.T) {
+	for name, before := range map[string]func(context.Context, string) error{
+		"slow": func(ctx context.Context, _ string) error { return pause.For(ctx, 2*time.Second) },
+		"garbled": func(_ context.Context, name string) error {
+			if name == "l/partition-4" {
+				return eventstore.ErrArgument
+			}
+			return nil
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withTeam(t, "tx", func(t *testing.T, m *team) {
+				a, _ := m.start("a")
+				m.round()
+				m.requireCaughtUp(a)
+
+				tool := m.instance("tool", func(cfg *listener.Config) {
+					cfg.Store = troubledLoads{cfg.Store.(listener.TxStore[*txData]), before}
+				})
+				err := listener.Reset(t.Context(), tool, func(context.Context, *txData) error { return errors.New("typo") })
+				require.EqualError(t, err, `listener "l": reset: rolled back: typo`)
+				m.round()
+				m.requireCaughtUp(a)
+			})
+		})
+	}
 }
 
 func TestSavingTheCheckpointMovesAllPartitions(t *testing.T) {
