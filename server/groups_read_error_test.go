@@ -27,6 +27,21 @@ func (u *unreadable) Head(stream string, at int64) (store.Head, error) {
 	return u.Store.Head(stream, at)
 }
 
+// runWithUnreadable starts a server whose store can be made to fail for one stream.
+func runWithUnreadable(t *testing.T, stream string) (*node, *unreadable) {
+	t.Helper()
+	memory, err := core.OpenStore("")
+	require.NoError(t, err)
+	log := &unreadable{Store: memory, stream: stream}
+
+	network := memnet.New()
+	cfg, now := Config{Listen: network.Listen}.withDefaults()
+	s, err := start(&cfg, log, now)
+	require.NoError(t, err)
+	t.Cleanup(func() { require.NoError(t, s.Close()) })
+	return &node{Server: s, network: network}, log
+}
+
 func TestAGroupKeepsRunningIfItsReplacementCannotStart(t *testing.T) {
 	for name, replace := range map[string]func(*testing.T, *node){
 		"update": func(t *testing.T, n *node) {
@@ -40,15 +55,7 @@ func TestAGroupKeepsRunningIfItsReplacementCannotStart(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			network := memnet.New()
-			cfg, now := Config{Listen: network.Listen}.withDefaults()
-			memory, err := core.OpenStore("")
-			require.NoError(t, err)
-			log := &unreadable{Store: memory, stream: "$persistentsubscription-s::g-checkpoint"}
-			s, err := start(&cfg, log, now)
-			require.NoError(t, err)
-			t.Cleanup(func() { require.NoError(t, s.Close()) })
-			n := &node{Server: s, network: network}
+			n, log := runWithUnreadable(t, "$persistentsubscription-s::g-checkpoint")
 			n.group(t, usualGroup("s"))
 			m := n.peer(t).connect("s", 1)
 
@@ -65,16 +72,7 @@ func TestAGroupKeepsRunningIfItsReplacementCannotStart(t *testing.T) {
 
 // The leader of a cluster serves its groups even if loading has failed, and the next change stores only those that run.
 func TestAGroupThatCannotBeLoadedDoesNotEraseTheOthers(t *testing.T) {
-	network := memnet.New()
-	cfg, now := Config{Listen: network.Listen}.withDefaults()
-	memory, err := core.OpenStore("")
-	require.NoError(t, err)
-	log := &unreadable{Store: memory, stream: "$persistentsubscription-damaged::g-checkpoint"}
-	s, err := start(&cfg, log, now)
-	require.NoError(t, err)
-	t.Cleanup(func() { require.NoError(t, s.Close()) })
-
-	n := &node{Server: s, network: network}
+	n, log := runWithUnreadable(t, "$persistentsubscription-damaged::g-checkpoint")
 	n.group(t, usualGroup("damaged"))
 	n.group(t, usualGroup("healthy"))
 
