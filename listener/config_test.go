@@ -13,44 +13,6 @@ import (
 	"github.com/goeventstore/eventstore/subscription"
 )
 
-// The deprecated fields Filter and Call do the same as Where and CallOptions.
-func TestDeprecatedFields(t *testing.T) {
-	bubble(t, func(t *testing.T, srv *eventstoretest.Server, c *eventstore.Client) {
-		appendTo(t, c, "order-1", "opened")
-		appendTo(t, c, "account-1", "opened")
-		stranger := srv.Client(t, eventstore.WithCredentials("", "")) // may not read $all
-		accounts := eventstore.StreamPrefix("account-")
-		admin := []eventstore.CallOption{eventstore.As("admin", "changeit")}
-
-		var got named
-		l, err := listener.New(stranger, listener.Config{
-			Stream: eventstore.AllStreams, Filter: &accounts, Call: admin,
-		}, got.handle)
-		require.NoError(t, err)
-		stop := start(t, l)
-		require.Equal(t, []string{"0@account-1"}, got.names)
-		require.NoError(t, stop())
-		_, err = listener.New(c, listener.Config{
-			Stream: eventstore.AllStreams, Where: accounts, Filter: &accounts,
-		}, got.handle)
-		require.ErrorIs(t, err, eventstore.ErrArgument)
-		require.ErrorContains(t, err, "Where and Filter are both set")
-
-		f := fanOut(t, stranger, func(cfg *listener.FanoutConfig) {
-			cfg.Stream, cfg.Filter, cfg.Call = eventstore.AllStreams, &accounts, admin
-		})
-		one := f.Attach(listener.AttachOptions{})
-		require.NoError(t, one.Ready(t.Context()))
-		appendTo(t, c, "order-1", "closed")
-		appendTo(t, c, "account-1", "closed")
-		requireNamed(t, one, "1@account-1")
-		_, err = listener.NewFanout(c, listener.FanoutConfig{
-			Stream: eventstore.AllStreams, Where: accounts, Filter: &accounts,
-		})
-		require.ErrorIs(t, err, eventstore.ErrArgument)
-	})
-}
-
 func TestNewRefusesAFilterThatIsNotValid(t *testing.T) {
 	bubble(t, func(t *testing.T, _ *eventstoretest.Server, c *eventstore.Client) {
 		_, err := listener.New(c, listener.Config{Stream: eventstore.AllStreams, Where: eventstore.StreamRegexp("(")}, new(named).handle)
@@ -107,5 +69,4 @@ func TestErrBeyondEnd(t *testing.T) {
 	require.ErrorContains(t, err, "Config.Stream")
 	require.ErrorIs(t, err, listener.ErrBeyondEnd)
 	require.ErrorIs(t, err, subscription.ErrBeyondEnd)
-	require.ErrorIs(t, err, subscription.ErrBeyond) //nolint:staticcheck // the older name is what is tested
 }

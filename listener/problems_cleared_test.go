@@ -21,7 +21,7 @@ func requireHealthyAfter(t *testing.T, d time.Duration, l *listener.Listener) {
 	t.Helper()
 	time.Sleep(d)
 	require.Empty(t, l.Status().Problem)
-	require.Equal(t, listener.Following, l.Status().State)
+	require.Equal(t, listener.StateFollowing, l.Status().State)
 }
 
 func awaitProblem(t *testing.T, l *listener.Listener, problem string) {

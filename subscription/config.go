@@ -42,15 +42,6 @@ type Config struct {
 	OnNotice func(Notice)
 	// CallOptions apply to every request that the subscription makes.
 	CallOptions []eventstore.CallOption
-
-	// Filter is the pointer form of Where. At most one of the two may be set.
-	//
-	// Deprecated: use Where.
-	Filter *eventstore.Filter
-	// Call holds options that are applied before CallOptions.
-	//
-	// Deprecated: use CallOptions.
-	Call []eventstore.CallOption
 }
 
 const (

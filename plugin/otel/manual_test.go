@@ -59,9 +59,6 @@ func TestErrorTypesNameEachError(t *testing.T) {
 	all := regexp.MustCompile(`(?m)^(?:var |\t)Err([A-Z]\w*)(?: error)? += `).FindAllStringSubmatch(string(api), -1)
 	require.NotEmpty(t, all)
 	for _, match := range all {
-		if match[1] == "WrongVersion" { // an older name
-			continue
-		}
 		value := strings.ToLower(regexp.MustCompile(`\B[A-Z]`).ReplaceAllString(match[1], "_$0"))
 		require.Contains(t, string(names), "{eventstore.Err"+match[1]+`, "`+value+`"}`, "add it to errorTypes")
 	}

@@ -95,7 +95,7 @@ func failingOperations() (all []failing) {
 			}
 			return last
 		}},
-		failing{"ReadSlice backward", messages.ReadStreamEventsBackward, func(ctx context.Context, c *eventstore.Client) error {
+		failing{"ReadPage backward", messages.ReadStreamEventsBackward, func(ctx context.Context, c *eventstore.Client) error {
 			_, err := c.ReadPage(ctx, "s", eventstore.End, 10, eventstore.Backward())
 			return err
 		}},

@@ -107,7 +107,7 @@ func TestFanoutOfEverything(t *testing.T) {
 	client, writer := srv.Client(t), srv.Client(t)
 	prefix := newStream("fanout")
 	filter := eventstore.StreamPrefix(prefix)
-	f, err := listener.NewFanout(client, listener.FanoutConfig{Stream: eventstore.AllStreams, Filter: &filter})
+	f, err := listener.NewFanout(client, listener.FanoutConfig{Stream: eventstore.AllStreams, Where: filter})
 	require.NoError(t, err)
 	write := func(stream string, version eventstore.ExpectedVersion) {
 		t.Helper()

@@ -377,7 +377,7 @@ func TestFollowedWithItsOwnCredentials(t *testing.T) {
 		}
 		f := eventstore.StreamPrefix(stream)
 		sub := openSubscription(t, anonymous, subscription.Config{
-			Stream: name, Filter: &f, RawLinks: true, PageSize: 2, Call: []eventstore.CallOption{eventstore.As(user, "changeit")},
+			Stream: name, Where: f, RawLinks: true, PageSize: 2, CallOptions: []eventstore.CallOption{eventstore.As(user, "changeit")},
 		})
 		page, err := admin.LastEvent(ctx, stream)
 		require.NoError(t, err)
@@ -405,7 +405,7 @@ func TestAccessThatIsTaken(t *testing.T) {
 	stream := newStream("taken")
 	_, err := admin.SetMetadata(ctx, stream, eventstore.Any, eventstore.StreamMetadata{ACL: &eventstore.ACL{Read: []string{"$all"}}})
 	require.NoError(t, err)
-	f := followStream(t, client, subscription.Config{Stream: stream, Call: []eventstore.CallOption{eventstore.As("ops", "changeit")}})
+	f := followStream(t, client, subscription.Config{Stream: stream, CallOptions: []eventstore.CallOption{eventstore.As("ops", "changeit")}})
 	f.untilLive(t)
 	_, err = admin.SetMetadata(ctx, stream, eventstore.Any, eventstore.StreamMetadata{ACL: &eventstore.ACL{Read: []string{"admin"}}})
 	require.NoError(t, err)
@@ -445,8 +445,8 @@ func TestFollowEverything(t *testing.T) {
 	f, pattern := eventstore.StreamPrefix(prefix), eventstore.StreamRegexp("^"+prefix)
 	subs := map[string]*subscription.Subscription{
 		"all":      openSubscription(t, client, subscription.Config{Stream: eventstore.AllStreams, From: begin, PageSize: 7}),
-		"filtered": openSubscription(t, client, subscription.Config{Stream: eventstore.AllStreams, From: begin, Filter: &f, PageSize: 7}),
-		"pattern":  openSubscription(t, client, subscription.Config{Stream: eventstore.AllStreams, From: begin, Filter: &pattern, Borrowed: true}),
+		"filtered": openSubscription(t, client, subscription.Config{Stream: eventstore.AllStreams, From: begin, Where: f, PageSize: 7}),
+		"pattern":  openSubscription(t, client, subscription.Config{Stream: eventstore.AllStreams, From: begin, Where: pattern, Borrowed: true}),
 	}
 	for round := range 4 {
 		for name, sub := range subs {
@@ -481,7 +481,7 @@ func TestTheCheckpointOfAFilter(t *testing.T) {
 	client := srv.Client(t)
 	stream := newStream("rare")
 	f := eventstore.StreamPrefix(stream)
-	sub := followStream(t, client, subscription.Config{Stream: eventstore.AllStreams, From: eventstore.End, Filter: &f})
+	sub := followStream(t, client, subscription.Config{Stream: eventstore.AllStreams, From: eventstore.End, Where: f})
 	sub.untilLive(t)
 	from, _ := sub.Checkpoint().Position()
 	var last eventstore.WriteResult
@@ -503,7 +503,7 @@ func TestTheCheckpointOfAFilter(t *testing.T) {
 	cancel()
 	require.ErrorIs(t, <-done, context.Canceled)
 	require.Positive(t, last.Position.Compare(from))
-	again := followStream(t, client, subscription.Config{Stream: eventstore.AllStreams, From: sub.Checkpoint(), Filter: &f})
+	again := followStream(t, client, subscription.Config{Stream: eventstore.AllStreams, From: sub.Checkpoint(), Where: f})
 	_, err := client.Append(ctx, stream, eventstore.NoStream, numbered(0, 1))
 	require.NoError(t, err)
 	again.until(t, 0)
@@ -519,7 +519,7 @@ func TestATransactionIsFollowed(t *testing.T) {
 	client := srv.Client(t)
 	stream := newStream("transaction")
 	f := eventstore.StreamPrefix(stream)
-	sub := openSubscription(t, client, subscription.Config{Stream: eventstore.AllStreams, From: eventstore.End, Filter: &f})
+	sub := openSubscription(t, client, subscription.Config{Stream: eventstore.AllStreams, From: eventstore.End, Where: f})
 	tx, err := client.StartTransaction(ctx, stream, eventstore.NoStream)
 	require.NoError(t, err)
 	require.NoError(t, tx.Write(ctx, numbered(0, 3)))
@@ -534,7 +534,7 @@ func TestATransactionIsFollowed(t *testing.T) {
 		e, err := sub.Recv(ctx)
 		require.NoError(t, err)
 		isNumbered(t, i, e)
-		again := openSubscription(t, client, subscription.Config{Stream: eventstore.AllStreams, From: e.Checkpoint(), Filter: &f})
+		again := openSubscription(t, client, subscription.Config{Stream: eventstore.AllStreams, From: e.Checkpoint(), Where: f})
 		for j := i + 1; j < 3; j++ {
 			e, err := again.Recv(ctx)
 			require.NoError(t, err)
@@ -549,8 +549,8 @@ func TestEverythingIsDenied(t *testing.T) {
 	ctx := testContext(t)
 	client := serve(t).Client(t, eventstore.WithCredentials("", ""))
 	f := eventstore.StreamPrefix("a")
-	for _, filter := range []*eventstore.Filter{nil, &f} {
-		_, err := subscription.Open(ctx, client, subscription.Config{Stream: eventstore.AllStreams, Filter: filter})
+	for _, filter := range []eventstore.Filter{{}, f} {
+		_, err := subscription.Open(ctx, client, subscription.Config{Stream: eventstore.AllStreams, Where: filter})
 		require.ErrorIs(t, err, eventstore.ErrAccessDenied)
 	}
 }

@@ -163,7 +163,7 @@ func TestSubscriptionIsDenied(t *testing.T) {
 	srv := serve(t)
 	client := srv.Client(t)
 	_, err := subscription.Open(ctx, client, subscription.Config{
-		Stream: newStream("wrong password"), Call: []eventstore.CallOption{eventstore.As("admin", "not the password")},
+		Stream: newStream("wrong password"), CallOptions: []eventstore.CallOption{eventstore.As("admin", "not the password")},
 	})
 	require.ErrorIs(t, err, eventstore.ErrNotAuthenticated)
 	p := dialPeer(t, srv)

@@ -175,7 +175,7 @@ func TestPersistentJoinRefusals(t *testing.T) {
 	p := dialPeer(t, srv)
 	p.metadata(stream, `{"$acl":{"$r":"$admins"}}`)
 	_, err = persistent.Join(ctx, client, persistent.Config{
-		Stream: stream, Group: group, Call: []eventstore.CallOption{eventstore.As(p.newUser(""), "password")},
+		Stream: stream, Group: group, CallOptions: []eventstore.CallOption{eventstore.As(p.newUser(""), "password")},
 	})
 	require.ErrorIs(t, err, eventstore.ErrAccessDenied)
 }

@@ -42,8 +42,6 @@ func onOrOff(o option) choice                          { return choice{options: 
 // excusedFields has the fields of listener.Config that no option sets, with the reason.
 var excusedFields = map[string]string{
 	"Logger": "it changes no delivery, and the client's logger writes the trace",
-	"Filter": "it is a deprecated spelling of Where",
-	"Call":   "it is a deprecated spelling of CallOptions",
 }
 
 var (

@@ -9,27 +9,16 @@ import (
 	"github.com/goeventstore/eventstore/internal/app/filters"
 )
 
-func TestFilter(t *testing.T) {
-	accounts, empty := eventstore.StreamPrefix("account-"), eventstore.Filter{}
-	account := &eventstore.Event{Stream: "account-1"}
+func TestTheFilterOfAConfiguration(t *testing.T) {
+	accounts := eventstore.StreamPrefix("account-")
 
-	f, err := filters.FromConfig("s", eventstore.Filter{}, nil)
-	require.NoError(t, err)
-	require.Nil(t, f)
-	f, err = filters.FromConfig("s", accounts, nil)
-	require.NoError(t, err)
-	require.True(t, f.Match(account))
-	f, err = filters.FromConfig("s", eventstore.Filter{}, &accounts)
-	require.NoError(t, err)
-	require.True(t, f.Match(account))
+	require.NoError(t, filters.Check("s", eventstore.Filter{}))
+	require.NoError(t, filters.Check("s", accounts))
+	require.ErrorIs(t, filters.Check("s", eventstore.StreamRegexp("(")), eventstore.ErrArgument)
+	require.ErrorIs(t, filters.Check(eventstore.AllStreams, eventstore.StreamPrefix()), eventstore.ErrArgument)
 
-	_, err = filters.FromConfig("s", accounts, &accounts)
-	require.ErrorIs(t, err, eventstore.ErrArgument)
-	require.ErrorContains(t, err, "Where and Filter are both set")
-	_, err = filters.FromConfig("s", eventstore.StreamRegexp("("), nil)
-	require.ErrorIs(t, err, eventstore.ErrArgument)
-	_, err = filters.FromConfig("s", eventstore.Filter{}, &empty)
-	require.ErrorIs(t, err, eventstore.ErrArgument, "a pointer to an empty filter is a mistake")
+	require.Nil(t, filters.OrNil(eventstore.Filter{}))
+	require.True(t, filters.OrNil(accounts).Match(&eventstore.Event{Stream: "account-1"}))
 }
 
 func TestMatches(t *testing.T) {

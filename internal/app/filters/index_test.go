@@ -38,11 +38,11 @@ func TestTheIndexAndTheCategoryOfAFilter(t *testing.T) {
 }
 
 func TestOnlyAllStreamsTakesAUserDefinedIndex(t *testing.T) {
-	_, err := filters.FromConfig("s", eventstore.StreamPrefix("$idx-user-large"), nil)
+	err := filters.Check("s", eventstore.StreamPrefix("$idx-user-large"))
 	require.ErrorIs(t, err, eventstore.ErrArgument)
 	require.ErrorContains(t, err, "use it with $all instead")
-	_, err = filters.FromConfig(eventstore.AllStreams, eventstore.StreamPrefix("$idx-user-large"), nil)
+	err = filters.Check(eventstore.AllStreams, eventstore.StreamPrefix("$idx-user-large"))
 	require.NoError(t, err)
-	_, err = filters.FromConfig("s", eventstore.StreamPrefix("$idx-et-opened"), nil)
+	err = filters.Check("s", eventstore.StreamPrefix("$idx-et-opened"))
 	require.NoError(t, err)
 }

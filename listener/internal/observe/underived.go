@@ -37,7 +37,7 @@ func (f *finder) unindexed(ctx context.Context, at eventstore.Checkpoint) (scan,
 		return s, err
 	}
 
-	// Apply only Config.Filter, and skip the user's filter function, Config.Pick. That function expects events from the
+	// Apply only Config.Where, and skip the user's filter function, Config.Pick. That function expects events from the
 	// listener's index, but this search of the global log also finds unrelated events.
 	s.wants = func(e *eventstore.ResolvedEvent) (bool, error) {
 		return f.cfg.Filter.Match(e.Original()), nil

@@ -184,7 +184,7 @@ func describeGroups(ctx context.Context, b *strings.Builder, r *running) error {
 
 func describeFailures(ctx context.Context, b *strings.Builder, r *running) error {
 	for _, stream := range []string{parkedOfListener, listener.SkippedStream("skips")} {
-		for f, err := range listener.Failed(ctx, r.client, stream) {
+		for f, err := range listener.Failures(ctx, r.client, stream) {
 			if errors.Is(err, eventstore.ErrStreamNotFound) {
 				break
 			}

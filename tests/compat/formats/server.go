@@ -185,7 +185,7 @@ func groups(ctx context.Context, r *running) error {
 		}
 	}
 	other := persistent.DefaultSettings()
-	other.From, other.RawLinks, other.Strategy, other.ExtraStatistics = eventstore.At(3), true, persistent.Pinned, true
+	other.From, other.RawLinks, other.Strategy, other.ExtraStatistics = eventstore.At(3), true, persistent.StrategyPinned, true
 	other.MessageTimeout, other.MaxRetries, other.MaxSubscribers = persistent.Never, 3, 2
 	quick := persistent.DefaultSettings()
 	quick.CheckpointMin, quick.CheckpointMax = 1, 1
@@ -204,7 +204,7 @@ func groups(ctx context.Context, r *running) error {
 		if err == nil && n < 4 {
 			err = g.Ack(ctx, m)
 		} else if err == nil {
-			err = g.Nack(ctx, persistent.Park, "it is odd", m)
+			err = g.Nack(ctx, persistent.ActionPark, "it is odd", m)
 		}
 		if err != nil {
 			return errors.Join(err, g.Close())

@@ -183,7 +183,7 @@ func requireLast(t *testing.T, r *running, stream string, number int64, eventTyp
 func goOnWithStreams(t *testing.T, r *running) {
 	t.Helper()
 	ctx := t.Context()
-	require.ErrorIs(t, add("account-1", 1, event("closed", "{}"))(ctx, r), eventstore.ErrWrongVersion)
+	require.ErrorIs(t, add("account-1", 1, event("closed", "{}"))(ctx, r), eventstore.ErrWrongExpectedVersion)
 	require.NoError(t, add("account-1", 2, event("closed", "{}"))(ctx, r))
 	requireLast(t, r, "account-1", 3, "closed")
 	// The server knows the ids of the events that were written last.

@@ -97,7 +97,7 @@ func checkTransaction(t *testing.T, store *sqlstore.Store, name string) {
 	t.Helper()
 	before, err := store.Load(t.Context(), name)
 	require.NoError(t, err)
-	require.NoError(t, store.InTx(t.Context(), name, func(_ *sql.Tx, at eventstore.From) (eventstore.From, error) {
+	require.NoError(t, store.InTx(t.Context(), name, func(_ *sql.Tx, at eventstore.Checkpoint) (eventstore.Checkpoint, error) {
 		require.Equal(t, before, at)
 		return eventstore.After(2000), nil
 	}))

@@ -19,7 +19,7 @@ func fanningOut(*Run) Follower {
 	return Follower{Rules: Rules{Loose: true}, Follow: func(l *Life) error {
 		var leg *Leg // for the subscription
 		f, err := listener.NewFanout(l.Client, listener.FanoutConfig{
-			Stream: l.source.Stream, Filter: l.source.Filter,
+			Stream: l.source.Stream, Where: l.source.Where,
 			OnNotice: wrap(l.kind.wrappers.notices, func(n subscription.Notice) { leg.Notice(n) }),
 		})
 		if err != nil {

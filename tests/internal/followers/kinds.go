@@ -78,7 +78,7 @@ func subscribe(l *Life) error {
 		}
 		var leg *Leg
 		cfg := subscription.Config{
-			Stream: l.source.Stream, Filter: l.source.Filter, From: checkpoint, Borrowed: l.Draw(2) == 0, Buffer: 1 + l.Draw(20), PageSize: 1 + l.Draw(20),
+			Stream: l.source.Stream, Where: l.source.Where, From: checkpoint, Borrowed: l.Draw(2) == 0, Buffer: 1 + l.Draw(20), PageSize: 1 + l.Draw(20),
 			OnNotice: wrap(l.kind.wrappers.notices, func(n subscription.Notice) { leg.Notice(n) }),
 		}
 		if !checkpoint.IsEnd() {
@@ -162,7 +162,7 @@ const maxBatch = 20
 // config returns a random configuration of a listener.
 func (l *Life) config() listener.Config {
 	return listener.Config{
-		Name: l.Name(), Stream: l.source.Stream, Filter: l.source.Filter, From: l.rules.from(),
+		Name: l.Name(), Stream: l.source.Stream, Where: l.source.Where, From: l.rules.from(),
 		SaveEvery: 1 + l.Draw(maxBatch), SaveAfter: time.Duration(1+l.Draw(2000)) * time.Millisecond,
 		Owner: l.name, LeaseTTL: (time.Second + time.Duration(l.Draw(5000))*time.Millisecond) / l.speedup,
 		Backoff:  func() backoff.BackOff { return backoff.NewConstantBackOff(100 * time.Millisecond) },

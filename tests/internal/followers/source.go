@@ -10,9 +10,9 @@ import (
 type Source struct {
 	Name        string
 	Stream      string
-	Filter      *eventstore.Filter
+	Where       eventstore.Filter
 	streams     []string                            // the streams to which events are written
-	wants       func(stream, eventType string) bool // selects the expected events without using Filter
+	wants       func(stream, eventType string) bool // selects the expected events without using Where
 	projections bool
 }
 
@@ -42,25 +42,23 @@ var (
 	// SomeStreams has the events in $all that belong to some streams.
 	SomeStreams = Source{
 		Name: "some streams", Stream: eventstore.AllStreams, streams: allStreams, wants: ofCategory,
-		Filter: by(eventstore.StreamPrefix(category + "-")),
+		Where: eventstore.StreamPrefix(category + "-"),
 	}
 	// SomeTypes has the events in $all that have one of two types.
 	SomeTypes = Source{
 		Name: "some types", Stream: eventstore.AllStreams, streams: allStreams,
-		wants:  func(_, eventType string) bool { return eventType == typeKept },
-		Filter: by(eventstore.EventTypeRegexp("^ke.t$")),
+		wants: func(_, eventType string) bool { return eventType == typeKept },
+		Where: eventstore.EventTypeRegexp("^ke.t$"),
 	}
 	// SomeOfAStream has the events of a stream that have one of two types. The client filters them.
 	SomeOfAStream = Source{
 		Name: "some types of a stream", Stream: accountStream, streams: []string{accountStream},
-		wants:  func(stream, eventType string) bool { return stream == accountStream && eventType == typeKept },
-		Filter: by(eventstore.EventTypePrefix(typeKept)),
+		wants: func(stream, eventType string) bool { return stream == accountStream && eventType == typeKept },
+		Where: eventstore.EventTypePrefix(typeKept),
 	}
 )
 
 func ofCategory(stream, _ string) bool { return strings.HasPrefix(stream, category+"-") }
-
-func by(f eventstore.Filter) *eventstore.Filter { return &f }
 
 // ours reports whether the plan has written the event, or the target of the link.
 func ours(e eventstore.ResolvedEvent) bool {

@@ -20,7 +20,7 @@ import (
 // A Checkpoint is what a store has for a name.
 type Checkpoint struct {
 	Name  string
-	At    eventstore.From
+	At    eventstore.Checkpoint
 	None  bool   // there is a lease and no checkpoint
 	Lease string // held, released, expired; "-" for none
 }
@@ -59,7 +59,7 @@ func Save(ctx context.Context, store listener.Store, all []Checkpoint) error {
 		if c.None {
 			continue
 		}
-		for _, at := range []eventstore.From{eventstore.After(0), c.At} {
+		for _, at := range []eventstore.Checkpoint{eventstore.After(0), c.At} {
 			if err := store.Save(ctx, c.Name, at); err != nil {
 				return err
 			}
