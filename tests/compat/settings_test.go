@@ -59,7 +59,7 @@ func settingsOf(t *testing.T, text string) map[string]any {
 // The files of variables have a variable that eventstoretest reads in each line, and then what it is for.
 func TestVariablesOfEventstoretest(t *testing.T) {
 	for _, pair := range os.Environ() { // those of this run
-		if name, _, _ := strings.Cut(pair, "="); strings.Contains(name, "EVENTSTORE_TEST_") {
+		if name, _, _ := strings.Cut(pair, "="); strings.HasPrefix(name, "GOEVENTSTORE_TEST_") {
 			t.Setenv(name, "") // restores it at the end
 			require.NoError(t, os.Unsetenv(name))
 		}

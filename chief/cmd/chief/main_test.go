@@ -224,11 +224,11 @@ func TestWrongCommandLines(t *testing.T) {
 
 func TestVersionAndCompletion(t *testing.T) {
 	for line, want := range map[string]string{
-		"version":               `^(\(devel\)|v\d.*)\n$`,
-		"completion fish":       `(?m)^complete -c chief `,
-		"completion --help":     `eval "\$\(chief completion bash\)"`,
-		"__complete s":          `^serve\nscavenge\n$`,
-		"__complete serve --co": `^--connect\n$`,
+		"version":                     `^(\(devel\)|v\d.*)\n$`,
+		"completion fish":             `(?m)^complete -c chief `,
+		"completion --help":           `eval "\$\(chief completion bash\)"`,
+		"__complete-words s":          `^serve\nscavenge\n$`,
+		"__complete-words serve --co": `^--connect\n$`,
 	} {
 		var out strings.Builder
 		require.Zero(t, run(t.Context(), strings.Fields(line), process{out: &out, err: &out}), line)

@@ -37,15 +37,10 @@ func Complete(parser *kong.Kong, args []string, values func(*kong.Flag) []string
 //
 //	__complete-words WORD...     the words up to the cursor, without quotes
 //	__complete-bash LINE WORD    the line up to the cursor, and the end of it that bash replaces
-//	__complete WORD...           from stored scripts of older releases, which offer files if there is no answer
 func CompleteNames(parser *kong.Kong, args []string, names func(Request) []string) bool {
 	var found []string
 	var files bool
 	switch {
-	case len(args) >= 2 && args[0] == "__complete":
-		found, _ = complete(parser.Model.Node, args[1:], names)
-		// The old bash script does not quote its completions, so drop the words that would need quoting.
-		found = slices.DeleteFunc(found, func(word string) bool { return escape(word, 0) != word })
 	case len(args) >= 2 && args[0] == "__complete-words":
 		found, files = complete(parser.Model.Node, args[1:], names)
 	case len(args) == 3 && args[0] == "__complete-bash":
@@ -111,7 +106,6 @@ func parseWords(root *kong.Node, words []string) (r Request, onlyArguments bool)
 	for _, word := range words {
 		child := slices.IndexFunc(r.Command.Children, func(n *kong.Node) bool { return n.Name == word || slices.Contains(n.Aliases, word) })
 		switch {
-		case waiting != nil && word == "=": // our older bash scripts pass the "=" of --flag=value as its own word
 		case waiting != nil:
 			r.Given[waiting.Name] = word
 			waiting = nil

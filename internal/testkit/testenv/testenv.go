@@ -1,13 +1,10 @@
 // Package testenv has the environment variables that configure tests.
 //
 // Their names begin with GOEVENTSTORE, because an EventStore server does not start when it finds a variable that begins
-// with EVENTSTORE_ and that it does not know. The names without GO, which earlier versions had, still work.
+// with EVENTSTORE_ and that it does not know.
 package testenv
 
-import (
-	"os"
-	"strings"
-)
+import "os"
 
 // Variable is the name of an environment variable.
 type Variable string
@@ -43,10 +40,5 @@ const (
 	Node Variable = "GOEVENTSTORE_TEST_NODE"
 )
 
-// Get returns the value of the variable. If it is not set, Get returns that of its old name.
-func (v Variable) Get() string {
-	if value, ok := os.LookupEnv(string(v)); ok {
-		return value
-	}
-	return os.Getenv(strings.TrimPrefix(string(v), "GO"))
-}
+// Get returns the value of the variable.
+func (v Variable) Get() string { return os.Getenv(string(v)) }
