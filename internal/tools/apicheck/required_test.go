@@ -1,6 +1,7 @@
 package apicheck
 
 import (
+	"errors"
 	"fmt"
 	"io/fs"
 	"os"
@@ -75,6 +76,19 @@ func (h *history) checkRequirements(current fs.FS, dir string) error {
 		return err
 	}
 	return checkPackages(nested, h.roots[ofRoot], paths...)
+}
+
+// checkPackages type-checks packages of nested modules, and all that they import from these modules.
+func checkPackages(modules map[string]fs.FS, outside *tree, paths ...string) error {
+	nested := treeOfModules(modules, outside)
+	nested.checksBodies = true
+	for _, importPath := range paths {
+		_, err := nested.Import(importPath)
+		if err != nil {
+			return err
+		}
+	}
+	return errors.Join(nested.errs...)
 }
 
 var (
