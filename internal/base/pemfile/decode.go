@@ -3,6 +3,7 @@ package pemfile
 import (
 	"bytes"
 	"encoding/pem"
+	"slices"
 	"strings"
 )
 
@@ -40,41 +41,24 @@ func (c content) first(kind string) *pem.Block {
 	return nil
 }
 
-// clean normalizes a PEM file. It removes what editors and shells add but encoding/pem rejects, such as indentation.
+// clean removes what editors and shells add to a PEM file. Without that, encoding/pem would silently skip a block that
+// is indented or follows a byte-order mark. PEM needs only printable ASCII, so dropping the rest also reduces UTF-16.
 func clean(data []byte) (text []byte) {
 	isLineEnd := func(r rune) bool { return r == '\r' || r == '\n' }
-	for line := range strings.FieldsFuncSeq(onlyASCII(data), isLineEnd) {
-		line = strings.TrimSpace(line)
-		if line == "" {
-			continue
-		}
+	ascii := slices.DeleteFunc(slices.Clone(data), func(b byte) bool { return (b < ' ' || b > '~') && !isLineEnd(rune(b)) })
 
-		if isComment(line) { // a certificate that is commented out must not be trusted, nor count as damaged
-			line = "#"
+	for line := range strings.FieldsFuncSeq(string(ascii), isLineEnd) {
+		line = strings.TrimSpace(line)
+		isSlashed := strings.HasPrefix(line, "//") && strings.Contains(line, "-----") // base64 can begin with // too
+		switch {
+		case line == "":
+			continue
+		case line[0] == '#', line[0] == ';', isSlashed:
+			line = "#" // a certificate that is commented out must not be trusted, nor count as damaged
 		}
-		text = append(text, strings.ReplaceAll(line, begin, "\n"+begin)...) // concatenated files may lack a newline
-		text = append(text, '\n')
+		text = append(text, strings.ReplaceAll(line, begin, "\n"+begin)+"\n"...) // concatenated files may lack a newline
 	}
 	return text
-}
-
-func isComment(line string) bool {
-	// A leading "//" could also be base64 data. Count it as a comment only on a line like "// -----BEGIN ...".
-	isSlashes := strings.HasPrefix(line, "//") && strings.Contains(line, "-----")
-	return line[0] == '#' || line[0] == ';' || isSlashes
-}
-
-// onlyASCII drops every byte except printable ASCII and line breaks, which is all that PEM needs. This makes a file
-// readable even if all or part of it is in UTF-16, as PowerShell writes it.
-func onlyASCII(data []byte) string {
-	text := make([]byte, 0, len(data))
-	for _, b := range data {
-		printable := ' ' <= b && b <= '~'
-		if printable || b == '\r' || b == '\n' {
-			text = append(text, b)
-		}
-	}
-	return string(text)
 }
 
 // isUnfinished reports whether a PEM block lacks its END line, as in a file that is still being written.
