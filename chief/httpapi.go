@@ -187,7 +187,7 @@ func (s *Service) readCommand(w http.ResponseWriter, r *http.Request) (*anypb.An
 		err = json.Unmarshal(asUTF8(body), &in)
 	}
 	if err != nil {
-		return nil, status.Errorf(codes.InvalidArgument, `the body must be JSON like {"command": "CgFh"}, with a serialized google.protobuf.Any in base64: %v`, err)
+		return nil, status.Errorf(codes.InvalidArgument, `the body must be JSON in UTF-8 like {"command": "CgFh"}, with a serialized google.protobuf.Any in base64: %v`, err)
 	}
 	return in.Command.Any, nil
 }

@@ -24,7 +24,7 @@ func TestAWriteHandlerMayReplyWithAMarkOrNothing(t *testing.T) {
 	const event = `{"event":"CgFh"}` + "\r\n"
 	wide := strings.Join(strings.Split(event, ""), "\x00") // UTF-16, without the first or the last zero
 	for body, want := range map[string]string{
-		"\uFEFF" + event: "a", "\xFF\xFE" + wide + "\x00": "a", "\xFE\xFF\x00" + wide: "a", wide + "\x00": "a", "": "", "\r\n": "", "\xFF\xFE": "",
+		"\uFEFF" + event: "a", "\xFF\xFE" + wide + "\x00": "a", "\xFE\xFF\x00" + wide: "a", "": "", "\r\n": "", "\xFF\xFE": "",
 	} {
 		w := httpWriter(t, func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, body) })
 		events, err := w.HandleCommand(t.Context(), nil, nil, nil)

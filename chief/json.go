@@ -1,41 +1,24 @@
 package chief
 
 import (
-	"bytes"
 	"encoding/base64"
-	"encoding/binary"
 	"encoding/json"
 	"errors"
 	"strings"
 	"time"
-	"unicode/utf16"
 
+	"golang.org/x/text/encoding/unicode"
+	"golang.org/x/text/transform"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/anypb"
 
 	"github.com/goeventstore/eventstore/chief/chiefpb"
 )
 
-// asUTF8 converts JSON in UTF-8 or UTF-16 to UTF-8 without a byte-order mark. JSON starts with an ASCII character, so a
-// zero among the first two bytes reveals UTF-16 even without a mark.
+// asUTF8 removes a byte-order mark, and converts UTF-16 that has one. Other text stays as it is.
 func asUTF8(text []byte) []byte {
-	var order binary.ByteOrder
-	switch {
-	case len(text) < 2 || len(text)%2 != 0:
-	case text[0] == 0 || bytes.HasPrefix(text, []byte{0xFE, 0xFF}):
-		order = binary.BigEndian
-	case text[1] == 0 || bytes.HasPrefix(text, []byte{0xFF, 0xFE}):
-		order = binary.LittleEndian
-	}
-
-	if order != nil {
-		units := make([]uint16, len(text)/2)
-		for i := range units {
-			units[i] = order.Uint16(text[2*i:])
-		}
-		text = []byte(string(utf16.Decode(units)))
-	}
-	return bytes.TrimPrefix(text, []byte("\uFEFF"))
+	text, _, _ = transform.Bytes(unicode.BOMOverride(transform.Nop), text) // never fails, because it replaces what it cannot decode
+	return text
 }
 
 // jsonAny represents a google.protobuf.Any in JSON, as a base64 string. A field tagged omitzero is omitted if the

@@ -29,7 +29,7 @@ func TestBodiesAsEditorsSaveThem(t *testing.T) {
 	plain := commandJSON(t, wrapperspb.String("1")) + "\r\n"
 	marked := "\uFEFF" + plain
 	for i, body := range []string{
-		marked, inUTF16(binary.LittleEndian, marked), inUTF16(binary.BigEndian, marked), inUTF16(binary.LittleEndian, plain), inUTF16(binary.BigEndian, plain),
+		marked, inUTF16(binary.LittleEndian, marked), inUTF16(binary.BigEndian, marked),
 	} {
 		require.Equal(t, int64(i+1), call(http.MethodPost, "/v1/commands/7/process", body).balance(t))
 	}

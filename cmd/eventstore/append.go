@@ -1,10 +1,7 @@
 package main
 
 import (
-	"bytes"
-	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -94,9 +91,6 @@ func (a *appendEvents) Run(ctx context.Context, std stdio) error {
 				return reject(fmt.Errorf("standard input: line %d: %w", n, in.err))
 			}
 
-			if err := cmp.Or(checkEncoding(line), checkJSON(line)); err != nil {
-				return reject(fmt.Errorf("line %d %w", n, err))
-			}
 			event, err := a.event(line)
 			if err != nil {
 				return reject(fmt.Errorf("line %d: %w", n, err))
@@ -128,20 +122,6 @@ func (a *appendEvents) Run(ctx context.Context, std stdio) error {
 			}
 		}
 	})
-}
-
-// checkJSON returns an error if value is not valid JSON, with a hint at the likely cause.
-func checkJSON(value []byte) error {
-	err := json.Unmarshal(value, new(json.RawMessage))
-	switch {
-	case err == nil:
-		return nil
-	case bytes.Contains(value, []byte("\n")):
-		return fmt.Errorf("is not valid JSON together with the lines after it (%w): look for a missing or extra comma, quote or bracket", err)
-	case bytes.Contains(value, []byte("\r")):
-		return errors.New("uses a bare CR as a line break: save the file with LF or CRLF")
-	}
-	return fmt.Errorf("is not valid JSON: %w", err)
 }
 
 // event builds the event to append from one line of input, which must be valid JSON.

@@ -9,7 +9,6 @@ import (
 	"fmt"
 	"io"
 	"strings"
-	"unicode"
 	"unicode/utf8"
 )
 
@@ -17,185 +16,171 @@ import (
 // protocol does not allow larger frames anyway.
 const maxLine = 64 << 20
 
+// blanks is the whitespace of JSON, apart from the line break.
+const blanks = " \t\r"
+
 var errLongLine = fmt.Errorf("the line is longer than %d MiB", maxLine>>20)
 
 // lineReader splits its input into JSON values. It accepts JSON Lines, even after a formatter has spread the values
-// over several lines or wrapped them in an array. It only finds where each value ends, so the caller must validate the
-// JSON.
+// over several lines or wrapped them in an array.
 type lineReader struct {
-	in     *bufio.Reader
-	arrays bool // return the elements of a top-level array instead of the whole array
+	in      lineCounter
+	decoder *json.Decoder // reads from in
+	arrays  bool          // return the elements of a top-level array instead of the whole array
 
-	number     int    // line number where the latest value starts, or where reading failed
-	lineBreaks int    // number of line breaks consumed so far
-	rest       []byte // unread part of the current line, or of the current chunk of a long line
-	inArray    bool
-	value      []byte
+	number  int // the line where the latest value starts, or where reading failed
+	inArray bool
 }
 
-// next returns the next value, or io.EOF at the end of the input. Valid JSON that spans several lines is compacted. The
-// result is valid only until the next call.
+func newLineReader(in *bufio.Reader, arrays bool) *lineReader {
+	r := &lineReader{in: lineCounter{text: in}, arrays: arrays}
+	r.decoder = json.NewDecoder(&r.in)
+	return r
+}
+
+// next returns the next value, or io.EOF at the end of the input. A value that spans several lines is compacted.
 func (r *lineReader) next() ([]byte, error) {
-	err := r.skipSeparators()
-	r.number = r.lineBreaks + 1
-	switch {
-	case errors.Is(err, io.EOF) && r.inArray:
-		return nil, errors.New("the array has no closing bracket: the file was truncated")
-	case err != nil:
+	r.in.size = 0
+
+	var value json.RawMessage
+	err := r.passBrackets()
+	if err == nil {
+		err = r.decoder.Decode(&value)
+	}
+	if err != nil {
+		return nil, r.explain(err)
+	}
+
+	lineBreaks := bytes.Count(value, []byte("\n"))
+	r.number = r.in.line - lineBreaks
+	if err := r.check(value); err != nil {
 		return nil, err
 	}
 
-	if !r.inArray && r.endsBetweenObjects() {
-		line := bytes.TrimSpace(r.rest)
-		r.advance(len(r.rest))
-		return line, nil
-	}
-
-	if err := r.scanValue(); err != nil && !errors.Is(err, io.EOF) {
-		return nil, err
-	}
-
-	value := bytes.TrimRightFunc(r.value, isBlank)
-	var line bytes.Buffer
 	switch {
-	case !bytes.Contains(value, []byte("\n")), json.Compact(&line, value) != nil:
-		return value, nil //nolint:nilerr // the caller reports what is wrong with the value
+	case lineBreaks == 0:
+		return value, nil
 	case value[0] == '[' && !r.arrays:
 		return nil, errors.New("a multi-line array could be one event or many: convert it with jq -c . for one event, or jq -c '.[]' for many")
 	}
-	return line.Bytes(), nil
+
+	var line bytes.Buffer
+	err = json.Compact(&line, value)
+	return line.Bytes(), err
 }
 
-// endsBetweenObjects reports whether the current line ends with } and the next one begins with {, as in JSON Lines. No
-// value can continue across such a line break, so the line needs no scan. It does not wait for the next line.
-func (r *lineReader) endsBetweenObjects() bool {
-	endsWithBrace := bytes.HasSuffix(r.rest, []byte("}\n")) || bytes.HasSuffix(r.rest, []byte("}\r\n"))
-	if !endsWithBrace || r.in.Buffered() == 0 {
-		return false
-	}
-
-	next, _ := r.in.Peek(1) // the byte is buffered, so this cannot fail or overwrite r.rest
-	return next[0] == '{'
-}
-
-// isBlank reports whether c can be skipped between JSON values. This includes Ctrl-Z, which some Windows programs write
-// at the end of a file.
-func isBlank(c rune) bool { return unicode.IsSpace(c) || c == '\uFEFF' || c == '\x1a' }
-
-// fill reads the next line into r.rest, or the next chunk of a long line. It does nothing while r.rest has unread data.
-func (r *lineReader) fill() (err error) {
-	if len(r.rest) == 0 {
-		if r.rest, err = r.in.ReadSlice('\n'); len(r.rest) > 0 {
-			return nil // a read error is returned again by the next read
+// passBrackets enters and leaves top-level arrays, until the decoder is at a value or at the end of the input.
+func (r *lineReader) passBrackets() error {
+	for r.arrays {
+		hasMore := r.decoder.More()
+		endsArray := r.inArray && !hasMore
+		beginsArray := !r.inArray && firstByte(r.decoder.Buffered(), blanks+"\n") == '['
+		if !endsArray && !beginsArray {
+			break
 		}
-	}
-	return err
-}
 
-func (r *lineReader) advance(n int) {
-	if n > 0 && r.rest[n-1] == '\n' {
-		r.lineBreaks++
-	}
-	r.rest = r.rest[n:]
-}
-
-// skip consumes input up to the first character for which blank returns false.
-func (r *lineReader) skip(blank func(rune) bool) error {
-	for {
-		if err := r.fill(); err != nil {
+		if _, err := r.decoder.Token(); err != nil {
 			return err
 		}
-		r.advance(len(r.rest) - len(bytes.TrimLeftFunc(r.rest, blank)))
-		if len(r.rest) > 0 {
-			return nil
+		r.inArray = beginsArray
+	}
+	return nil
+}
+
+// check rejects what the decoder accepts although it is not JSON Lines: Latin-1 in a string, or the line 007, which it
+// takes for three numbers.
+func (r *lineReader) check(value []byte) error {
+	if err := checkEncoding(value); err != nil {
+		return fmt.Errorf("the text %w", err)
+	}
+
+	if !r.inArray && firstByte(io.MultiReader(r.decoder.Buffered(), &r.in), blanks) != '\n' {
+		return errors.New("the text is not valid JSON: each value needs a line of its own, which ends with LF or CRLF")
+	}
+	return nil
+}
+
+// explain rewords an error of the decoder, and sets the number of the line where the failed value starts.
+func (r *lineReader) explain(err error) error {
+	text, _ := io.ReadAll(r.decoder.Buffered())
+	value := bytes.TrimLeft(text, blanks+"\n,")
+	lineBreaks := bytes.Count(bytes.TrimRight(value, "\n"), []byte("\n"))
+	r.number = r.in.line - lineBreaks
+	if len(value) == 0 {
+		r.number = r.in.lineBreaks + 1
+	}
+
+	wholeCharacters := bytes.TrimRight(text, string(utf8.RuneError)) // the decoder's last read may have cut one
+	isTruncated := errors.Is(err, io.ErrUnexpectedEOF)
+	isAtEnd := isTruncated || errors.Is(err, io.EOF)
+	switch {
+	case isAtEnd && r.inArray && len(value) == 0:
+		return errors.New("the array has no closing bracket: the file was truncated")
+	case isTruncated:
+		return errors.New("the JSON that starts here is incomplete: the file was truncated")
+	case !errors.As(err, new(*json.SyntaxError)):
+		return err
+	case checkEncoding(wholeCharacters) != nil:
+		return fmt.Errorf("the text %w", errNotUTF8)
+	case lineBreaks > 0:
+		return fmt.Errorf("the text is not valid JSON from here to line %d: %w", r.in.line, err)
+	}
+	return fmt.Errorf("the text is not valid JSON: %w", err)
+}
+
+// firstByte returns the first byte of r that is not in skipped, or a line break if r ends or fails before that.
+func firstByte(r io.Reader, skipped string) byte {
+	var b [1]byte
+	for {
+		if _, err := io.ReadFull(r, b[:]); err != nil {
+			return '\n'
+		}
+		if strings.IndexByte(skipped, b[0]) < 0 {
+			return b[0]
 		}
 	}
 }
 
-// skipSeparators advances to the start of the next value, past whitespace and the brackets and commas of an enclosing
-// array.
-func (r *lineReader) skipSeparators() error {
-	for {
-		if err := r.skip(isBlank); err != nil {
-			return err
-		}
-		switch c := r.rest[0]; {
-		case c == '[' && r.arrays && !r.inArray, c == ']' && r.inArray:
-			r.inArray = !r.inArray
-		case c != ',' || !r.inArray:
-			return nil
-		}
-		r.advance(1)
-	}
+// lineCounter is the input of a json.Decoder, which knows neither line numbers nor a size limit.
+type lineCounter struct {
+	text *bufio.Reader
+
+	line       int  // the latest line that has text
+	lineBreaks int  // how many have been read
+	inLine     bool // the current line has text
+	size       int  // how many bytes have been read since the owner reset this field
 }
 
-// scanValue copies the next JSON value to r.value, dropping the indentation of its lines. It also stops at a line break
-// if what follows cannot continue the value. Otherwise, one truncated line would swallow the rest of the input.
-func (r *lineReader) scanValue() error {
-	r.value = r.value[:0]
-	var s valueScanner
-	for {
-		n := s.scan(r.rest, r.inArray)
-		if len(r.value)+n >= maxLine {
-			return errLongLine
-		}
-		r.value = append(r.value, r.rest[:n]...)
+// Read stops after a line with text, so that the decoder never reads past the line on which a value ends. It does not
+// stop after an empty line, because the decoder may scan all pending whitespace again after each read. It drops
+// indentation, which must not count against maxLine.
+func (c *lineCounter) Read(b []byte) (n int, err error) {
+	if c.size >= maxLine {
+		return 0, errLongLine
+	}
 
-		lineEnds := n > 0 && r.rest[n-1] == '\n'
-		r.advance(n)
-		endsWithLine := lineEnds && (s.depth <= 0 || s.inString)
-		if len(r.rest) > 0 || endsWithLine {
-			return nil
+	for n < len(b) {
+		b[n], err = c.text.ReadByte()
+		if err != nil {
+			break
 		}
 
-		if !lineEnds {
-			if err := r.fill(); err != nil {
-				return err
+		if b[n] == '\n' {
+			n++
+			c.lineBreaks++
+			if c.inLine {
+				c.inLine = false
+				break
 			}
-			continue
-		}
-
-		if err := r.skip(unicode.IsSpace); err != nil {
-			return err
-		}
-		if strings.IndexByte("{[,:", s.last) < 0 && strings.IndexByte("}],:", r.rest[0]) < 0 {
-			return nil
+		} else if c.inLine || strings.IndexByte(blanks, b[n]) < 0 {
+			n++
+			c.line = c.lineBreaks + 1
+			c.inLine = true
 		}
 	}
-}
 
-// valueScanner tracks brackets and strings while a JSON value is scanned, to find where the value ends.
-type valueScanner struct {
-	depth             int
-	inString, escaped bool
-	last              byte // most recent byte that is neither whitespace nor inside a string
-}
-
-// scan consumes b and returns how many of its bytes belong to the current value. The result is len(b), unless the value
-// is an array element that ends within b.
-func (s *valueScanner) scan(b []byte, isElement bool) int {
-	for i, c := range b {
-		switch {
-		case s.escaped:
-			s.escaped = false
-		case s.inString:
-			s.escaped = c == '\\'
-			s.inString = c != '"'
-		case isElement && s.depth <= 0 && (c == ',' || c == ']'):
-			return i
-		case c > ' ':
-			s.last = c
-			switch c {
-			case '"':
-				s.inString = true
-			case '{', '[':
-				s.depth++
-			case '}', ']':
-				s.depth--
-			}
-		}
-	}
-	return len(b)
+	c.size += n
+	return n, err
 }
 
 // inputLine is one JSON value read from standard input, or the error that stopped the reading. At the end of the input,
@@ -212,21 +197,17 @@ type inputLine struct {
 func readLines(ctx context.Context, r io.Reader, arrays bool) <-chan inputLine {
 	lines := make(chan inputLine)
 	go func() {
-		u := newUnpacker(ctx)
-		text, err := u.text(r)
-		reader := lineReader{in: text, arrays: arrays, number: 1}
+		text, err := unpack(ctx, r)
+		reader := newLineReader(text.Reader, arrays)
 
 		for {
 			var value []byte
 			if err == nil {
 				value, err = reader.next()
 			}
-			if errors.Is(err, io.EOF) && u.ignored > 0 { // don't silently ignore trailing data, which may hold events
-				err = fmt.Errorf("%s after the end of the gzip or tar data cannot be read", counted(u.ignored, "byte"))
-			}
 
 			select {
-			case lines <- inputLine{reader.number, bytes.Clone(value), err}:
+			case lines <- inputLine{max(reader.number, 1), value, err}:
 			case <-ctx.Done():
 				return
 			}
@@ -238,15 +219,13 @@ func readLines(ctx context.Context, r io.Reader, arrays bool) <-chan inputLine {
 	return lines
 }
 
-// checkEncoding returns an error if line is not UTF-8. The error names the likely encoding.
-func checkEncoding(line []byte) error {
-	switch {
-	case bytes.HasPrefix(line, []byte("\xFF\xFE")), bytes.HasPrefix(line, []byte("\xFE\xFF")):
-		return errors.New("is UTF-16: save the file as UTF-8")
-	case bytes.IndexByte(line, 0) >= 0:
-		return errors.New("is UTF-16 without a byte-order mark, or binary data: save the file as UTF-8")
-	case !utf8.Valid(line):
-		return errors.New("is not UTF-8 (probably Latin-1 or Windows-1252): save the file as UTF-8")
+// errNotUTF8 follows a description of the text.
+var errNotUTF8 = errors.New("is not UTF-8: save the file as UTF-8, or unpack it if it is compressed")
+
+// checkEncoding returns errNotUTF8 if text is not UTF-8, or has the zero bytes of UTF-16 and binary data.
+func checkEncoding(text []byte) error {
+	if !utf8.Valid(text) || bytes.IndexByte(text, 0) >= 0 {
+		return errNotUTF8
 	}
 	return nil
 }

@@ -117,9 +117,8 @@ func TestAQueryIsReadAsPeopleSaveIt(t *testing.T) {
 	for says, content := range map[string]string{
 		"maximum query size of 1048576 bytes": largest + "ä",
 		"contains no query":                   "\uFEFF\r\n",
-		"Latin-1":                             "gr\xf6\xdfe",
-		"UTF-16 without a byte-order mark":    in16("fromAll()", binary.LittleEndian),
-		"middle of a character":               in16(saved, binary.LittleEndian) + "x",
+		"is not UTF-8":                        "gr\xf6\xdfe",
+		"save the file as UTF-8":              in16("fromAll()", binary.LittleEndian),
 	} {
 		require.Empty(t, run(content, "update p"), says)
 		require.Contains(t, s.stderr, says)

@@ -1,14 +1,14 @@
 package main
 
 import (
-	"bytes"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"regexp"
 	"slices"
 	"strings"
-	"unicode/utf16"
+
+	"golang.org/x/text/encoding/unicode"
+	"golang.org/x/text/transform"
 )
 
 // noBreakSpace often ends up in text copied from a web page. It looks like a space, but YAML treats it as a letter.
@@ -24,7 +24,7 @@ func noBreakSpaceError(path string, data []byte, errs []error) error {
 		return nil
 	}
 
-	text := decodeText(data)
+	text, _, _ := transform.String(unicode.BOMOverride(transform.Nop), string(data))
 	index := slices.IndexFunc(strings.Split(text, "\n"), func(line string) bool {
 		return strings.Contains(quotedOrComment.ReplaceAllString(line, ""), noBreakSpace)
 	})
@@ -38,26 +38,4 @@ func noBreakSpaceError(path string, data []byte, errs []error) error {
 		return nil
 	}
 	return fmt.Errorf("%s, line %d has a no-break space (U+00A0): replace each one in the file with an ordinary space", path, index+1)
-}
-
-// decodeText converts a file's contents to a string and removes the byte-order mark. As in YAML, the file is read as
-// UTF-16 only if it starts with a UTF-16 byte-order mark.
-func decodeText(data []byte) string {
-	const (
-		byteOrderMark = '\ufeff'
-		unitSize      = 2
-	)
-
-	for _, order := range []binary.ByteOrder{binary.LittleEndian, binary.BigEndian} {
-		if len(data) < unitSize || order.Uint16(data) != byteOrderMark {
-			continue
-		}
-		var units []uint16
-		for rest := data[unitSize:]; len(rest) >= unitSize; rest = rest[unitSize:] {
-			units = append(units, order.Uint16(rest))
-		}
-		return string(utf16.Decode(units))
-	}
-
-	return string(bytes.TrimPrefix(data, []byte(string(byteOrderMark))))
 }
