@@ -14,7 +14,6 @@ import (
 
 	"github.com/goeventstore/eventstore/internal/app/engine"
 	"github.com/goeventstore/eventstore/internal/base/jsonshape"
-	"github.com/goeventstore/eventstore/internal/base/quickjson"
 	"github.com/goeventstore/eventstore/internal/client/transport"
 )
 
@@ -23,7 +22,6 @@ type viewCore struct {
 	stream    *streamCore
 	cfg       ViewConfig[any, any]
 	valueType reflect.Type
-	decode    func(data []byte, pointer any) error
 	guard     *engine.Guard // protects cached values against mutation by application callbacks; may be nil
 	cache     engine.Cache[*entry]
 	tail      int64 // how many of the last events determine the value; 0 means all
@@ -84,7 +82,7 @@ func newView(of anyStream, valueType reflect.Type, cfg ViewConfig[any, any]) any
 		}
 	}
 
-	v := &viewCore{stream: stream, cfg: cfg, valueType: valueType, decode: quickjson.ForType(valueType)}
+	v := &viewCore{stream: stream, cfg: cfg, valueType: valueType}
 	v.cache = engine.Cache[*entry]{MaxBytes: cfg.CacheBytes, MaxWeight: cfg.CacheSize, Weight: func(*entry) int { return 1 }}
 	v.setGuard(engine.NewGuard(valueType, cfg.Clone, engine.NewPurity(valueType, v.evolveName(), false, v.logChange)))
 

@@ -424,7 +424,7 @@ func (v *viewCore) restore(key string, s Snapshot) (*entry, error) {
 func (v *viewCore) decodeValue(version string, data json.RawMessage) (value any, err error) {
 	if strings.HasPrefix(version+".", v.version+".") || strings.HasPrefix(version+".", v.formerVersion+".") {
 		pointer := reflect.New(v.valueType)
-		err = v.decode(data, pointer.Interface())
+		err = json.Unmarshal(data, pointer.Interface())
 		return pointer.Elem().Interface(), err
 	}
 

@@ -1,6 +1,7 @@
 package typed
 
 import (
+	"encoding/json"
 	"reflect"
 	"testing"
 
@@ -8,7 +9,6 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/base/jsonshape"
-	"github.com/goeventstore/eventstore/internal/base/quickjson"
 	"github.com/goeventstore/eventstore/internal/testkit/shapes"
 	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 )
@@ -16,10 +16,9 @@ import (
 // registryFor is NewRegistry with JSON for a type that is made at run time. It returns nil if the type is refused.
 func registryFor(t reflect.Type) *Registry[any] {
 	defer func() { _ = recover() }()
-	unmarshal := quickjson.ForType(t)
 	decode := func(data []byte) (any, error) {
 		v := reflect.New(t)
-		err := unmarshal(data, v.Interface())
+		err := json.Unmarshal(data, v.Interface())
 		return v.Elem().Interface(), err
 	}
 	return NewRegistry[any](Type{
