@@ -111,13 +111,11 @@ func (r *lineReader) explain(err error) error {
 	}
 
 	wholeCharacters := bytes.TrimRight(text, string(utf8.RuneError)) // the decoder's last read may have cut one
-	isTruncated := errors.Is(err, io.ErrUnexpectedEOF)
-	isAtEnd := isTruncated || errors.Is(err, io.EOF)
 	switch {
-	case isAtEnd && r.inArray && len(value) == 0:
-		return errors.New("the array has no closing bracket: the file was truncated")
-	case isTruncated:
+	case r.in.isAtEnd && len(value) > 0:
 		return errors.New("the JSON that starts here is incomplete: the file was truncated")
+	case r.in.isAtEnd && r.inArray:
+		return errors.New("the array has no closing bracket: the file was truncated")
 	case !errors.As(err, new(*json.SyntaxError)):
 		return err
 	case checkEncoding(wholeCharacters) != nil:
@@ -149,6 +147,7 @@ type lineCounter struct {
 	lineBreaks int  // how many have been read
 	inLine     bool // the current line has text
 	size       int  // how many bytes have been read since the owner reset this field
+	isAtEnd    bool // a read has found nothing more
 }
 
 // Read stops after a line with text, so that the decoder never reads past the line on which a value ends. It does not
@@ -179,8 +178,12 @@ func (c *lineCounter) Read(b []byte) (n int, err error) {
 		}
 	}
 
+	if n == 0 {
+		c.isAtEnd = errors.Is(err, io.EOF)
+		return 0, err
+	}
 	c.size += n
-	return n, err
+	return n, nil // any error is returned again by the next read
 }
 
 // inputLine is one JSON value read from standard input, or the error that stopped the reading. At the end of the input,
