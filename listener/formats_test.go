@@ -1,12 +1,16 @@
 package listener_test
 
 import (
+	"context"
+	"errors"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/eventstoretest"
+	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 	"github.com/goeventstore/eventstore/listener"
 )
 
@@ -107,4 +111,26 @@ func TestTheStoredFormOfTheFailuresOfPartitions(t *testing.T) {
 		}
 		require.Equal(t, []string{"partition-1", "held"}, texts)
 	})
+}
+
+// The ID of a record is made with SHA-1, which FIPS mode forbids. It must stay the same, so that replicas of different
+// releases recognize each other's records.
+func TestTheIDOfAFailureRecordInFIPSMode(t *testing.T) {
+	if !testenv.InFIPSMode(t) {
+		return
+	}
+
+	c := eventstoretest.Run(t, eventstoretest.InMemory()).Client(t) // on the real clock, from which FIPS mode gets its entropy
+	write(t, c, 0, 2)
+
+	ctx, stop := context.WithTimeout(t.Context(), time.Minute)
+	defer stop()
+	cfg := listener.Config{Name: "l", Stream: "s", OnFailure: listener.RetryThenSkip(1), OnCaughtUp: func(context.Context) { stop() }}
+	l, err := listener.New(c, cfg, failingFrom(1, errors.New("a bug")))
+	require.NoError(t, err)
+	require.NoError(t, l.Run(ctx))
+
+	record, err := c.LastEvent(t.Context(), listener.SkippedStream("l"))
+	require.NoError(t, err)
+	require.Equal(t, "4642da15-560e-5a2f-947a-d6b6fbc1c91f", record.Original().ID.String())
 }

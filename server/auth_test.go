@@ -1,13 +1,12 @@
 package server
 
 import (
-	"os"
-	"os/exec"
 	"testing"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/goeventstore/eventstore/internal/protocol/access"
+	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 	"github.com/goeventstore/eventstore/messages"
 	"github.com/goeventstore/eventstore/server/internal/core"
 	"github.com/goeventstore/eventstore/server/internal/users"
@@ -53,12 +52,7 @@ func TestUsersThatChange(t *testing.T) {
 
 // TestPasswordsInFIPSMode checks a server that may not use SHA-1.
 func TestPasswordsInFIPSMode(t *testing.T) {
-	const mode = "fips140=only"
-	if os.Getenv("GODEBUG") != mode {
-		again := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^TestPasswordsInFIPSMode$")
-		again.Env = append(os.Environ(), "GODEBUG="+mode)
-		out, err := again.CombinedOutput()
-		require.NoError(t, err, "%s", out)
+	if !testenv.InFIPSMode(t) {
 		return
 	}
 

@@ -4,8 +4,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"os"
-	"os/exec"
 	"testing"
 	"time"
 
@@ -13,6 +11,7 @@ import (
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
 	"github.com/goeventstore/eventstore/internal/testkit/shapes"
+	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 	"github.com/goeventstore/eventstore/typed"
 )
 
@@ -160,14 +159,10 @@ func TestFormerJSONOfABinaryTypeIsDecrypted(t *testing.T) {
 }
 
 func TestEncryptionInFIPSMode(t *testing.T) {
-	const mode = "fips140=only"
-	if os.Getenv("GODEBUG") == mode {
-		_, back := roundTrip(t, card)
-		require.Equal(t, card, back)
+	if !testenv.InFIPSMode(t) {
 		return
 	}
-	again := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^TestEncryptionInFIPSMode$")
-	again.Env = append(os.Environ(), "GODEBUG="+mode)
-	out, err := again.CombinedOutput()
-	require.NoError(t, err, "%s", out)
+
+	_, back := roundTrip(t, card)
+	require.Equal(t, card, back)
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/base/nameid"
 	"github.com/goeventstore/eventstore/internal/client/transport"
 	"github.com/goeventstore/eventstore/internal/protocol/streammeta"
 )
@@ -75,7 +76,7 @@ func (t *ServerSink) deleteInOrder(ctx context.Context, p *Plan, s *Stream) erro
 	if pipes && (t.seenTB || !plain) {
 		number := int64(s.prepared) + 1
 		// The ID is deterministic, so that every run writes the same event.
-		id := uuid.NewSHA1(uuid.NameSpaceURL, fmt.Appendf(nil, "delete/%d@%s", number, s.Name))
+		id := nameid.New(uuid.NameSpaceURL, fmt.Appendf(nil, "delete/%d@%s", number, s.Name))
 		copy(id[len(id)-len(copiedIDSuffix):], copiedIDSuffix)
 		e := eventstore.EventData{ID: id, Type: streammeta.EventType, JSON: true, Data: t.deletedMetadata(s)}
 		return t.pipe(ctx, p, &pipelinedAppend{s: s, stream: streammeta.Prefix + s.Name, number: number, event: e})

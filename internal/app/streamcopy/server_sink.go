@@ -12,6 +12,7 @@ import (
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/app/engine"
 	"github.com/goeventstore/eventstore/internal/app/streamcopy/scope"
+	"github.com/goeventstore/eventstore/internal/base/nameid"
 	"github.com/goeventstore/eventstore/internal/base/pause"
 	"github.com/goeventstore/eventstore/internal/protocol/streammeta"
 )
@@ -91,7 +92,7 @@ const fillersAtOnce = 1000
 
 // FillerID returns the ID of a dummy event that pads a stream. It is deterministic, so links to it can be recognized.
 func FillerID(stream string, number int64) uuid.UUID {
-	return uuid.NewSHA1(uuid.NameSpaceURL, []byte(scope.FillerType+"/"+strconv.FormatInt(number, 10)+"@"+stream))
+	return nameid.New(uuid.NameSpaceURL, []byte(scope.FillerType+"/"+strconv.FormatInt(number, 10)+"@"+stream))
 }
 
 // prepare readies a stream on the target for its events. It writes the metadata, and then a placeholder for each

@@ -10,6 +10,7 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/app/ordering"
+	"github.com/goeventstore/eventstore/internal/base/nameid"
 	"github.com/goeventstore/eventstore/listener/internal/eventinfo"
 )
 
@@ -55,7 +56,7 @@ func (l *Log) FindAhead(ctx context.Context, from eventstore.Checkpoint) (Ahead,
 		}
 		m := record.stored
 		m.At = from
-		id := uuid.NewSHA1(uuid.NameSpaceURL, fmt.Appendf(nil, "%q again %d %v", l.stream, record.Event.Link.Number, from))
+		id := nameid.New(uuid.NameSpaceURL, fmt.Appendf(nil, "%q again %d %v", l.stream, record.Event.Link.Number, from))
 		err = l.append(ctx, id, &record.Event, m)
 		if err != nil {
 			return Ahead{}, fmt.Errorf("record a skipped event again: %w", err)

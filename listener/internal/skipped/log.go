@@ -11,6 +11,7 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/app/checkpoints"
+	"github.com/goeventstore/eventstore/internal/base/nameid"
 	"github.com/goeventstore/eventstore/listener/internal/errkind"
 	"github.com/goeventstore/eventstore/listener/internal/eventinfo"
 	"github.com/goeventstore/eventstore/listener/internal/settings"
@@ -132,7 +133,7 @@ func (l *Log) idOf(ctx context.Context, e *eventstore.Event, truncateBefore, inv
 	if invalidatedEnd > 0 {
 		name = fmt.Appendf(name, " void %d", invalidatedEnd)
 	}
-	return uuid.NewSHA1(uuid.NameSpaceURL, name), nil
+	return nameid.New(uuid.NameSpaceURL, name), nil
 }
 
 // Replayed returns the checkpoint of ReplayFailed, or Start.
