@@ -13,7 +13,6 @@ import (
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/eventstoretest"
 	"github.com/goeventstore/eventstore/internal/app/checkpoints"
-	"github.com/goeventstore/eventstore/internal/base/pause"
 	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 	"github.com/goeventstore/eventstore/listener"
 	"github.com/goeventstore/eventstore/subscription"
@@ -180,119 +179,6 @@ func TestPartitionsKeepEachOthersSkippedEvents(t *testing.T) {
 		}
 		require.NoError(t, waitBriefly(t, l, "order-1", 0))
 	})
-}
-
-func TestResetCoversAllPartitions(t *testing.T) {
-	withTeam(t, "tx", func(t *testing.T, m *team) {
-		a, stopA := m.start("a")
-		_, stopB := m.start("b")
-		time.Sleep(5 * time.Second)
-		m.round()
-		for _, l := range []*listener.Listener{a, m.instance("tool"), m.instance("tool", partitions(0))} {
-			m.round()
-			require.NoError(t, listener.Reset(t.Context(), l, m.clear))
-			m.round()
-			m.requireCaughtUp(a)
-			time.Sleep(5 * time.Second)
-
-			require.ErrorContains(t, listener.Reset(t.Context(), l, func(context.Context, *txData) error { return errors.New("typo") }), "typo")
-			m.round()
-			m.requireCaughtUp(a)
-			require.Equal(t, []int{3, 3}, m.shares())
-		}
-		stopA()
-		stopB()
-		require.NoError(t, listener.Reset(t.Context(), a, m.clear))
-		l, _ := m.start("c", partitions(4))
-		m.requireCaughtUp(l)
-	})
-}
-
-func TestPartitionsWaitAfterAResetThatCrashed(t *testing.T) {
-	withTeam(t, "tx", func(t *testing.T, m *team) {
-		a, _ := m.start("a")
-		time.Sleep(time.Second)
-		require.Panics(t, func() {
-			_ = listener.Reset(t.Context(), m.instance("tool"), func(context.Context, *txData) error { panic("crash") })
-		})
-		m.round()
-		time.Sleep(time.Minute)
-		require.Len(t, m.behind(), teamKeys)
-		require.ErrorContains(t, a.Status().LastError, "call Reset again")
-		require.ErrorContains(t, catchUpWithin(t, a, time.Second), "call Reset again")
-		require.NoError(t, listener.Reset(t.Context(), a, m.clear))
-		m.requireCaughtUp(a)
-	})
-}
-
-// A failover undoes a reset while the next split is under way, which then overwrites a restored checkpoint.
-func TestFailedResetsDoNotReviveAnOverwrittenPartition(t *testing.T) {
-	withTeam(t, "tx", func(t *testing.T, m *team) {
-		a, _ := m.start("a")
-		m.round()
-		m.requireCaughtUp(a)
-
-		stored, err := m.cfg.Store.Load(t.Context(), "l")
-		require.NoError(t, err)
-		whole, err := checkpoints.Decode(stored)
-		require.NoError(t, err)
-		ofNextSplit := checkpoints.State{At: eventstore.Start, Epoch: whole.Layout.Last + 3}
-		require.NoError(t, m.cfg.Store.Save(t.Context(), "l/partition-4", ofNextSplit.Encode()))
-
-		errTypo := errors.New("typo")
-		for range 5 { // the team's handler fails the test if it gets an event twice
-			err := listener.Reset(t.Context(), a, func(context.Context, *txData) error { return errTypo })
-			require.ErrorIs(t, err, errTypo)
-			require.ErrorContains(t, err, `"l/partition-4" is newer`)
-			m.round()
-			time.Sleep(time.Minute)
-			require.ErrorContains(t, catchUpWithin(t, a, time.Second), "call Reset again")
-		}
-
-		require.NoError(t, listener.Reset(t.Context(), a, m.clear))
-		m.requireCaughtUp(a)
-	})
-}
-
-// troubledLoads is a store that calls before ahead of each Load, and returns its error.
-type troubledLoads struct {
-	listener.TxStore[*txData]
-	before func(ctx context.Context, name string) error
-}
-
-func (s troubledLoads) Load(ctx context.Context, name string) (eventstore.Checkpoint, error) {
-	if err := s.before(ctx, name); err != nil {
-		return eventstore.Start, err
-	}
-	return s.TxStore.Load(ctx, name)
-}
-
-func TestPartitionsContinueAfterAFailedResetOnATroubledStore(t *testing.T) {
-	for name, before := range map[string]func(context.Context, string) error{
-		"slow": func(ctx context.Context, _ string) error { return pause.For(ctx, 2*time.Second) },
-		"garbled": func(_ context.Context, name string) error {
-			if name == "l/partition-4" {
-				return eventstore.ErrArgument
-			}
-			return nil
-		},
-	} {
-		t.Run(name, func(t *testing.T) {
-			withTeam(t, "tx", func(t *testing.T, m *team) {
-				a, _ := m.start("a")
-				m.round()
-				m.requireCaughtUp(a)
-
-				tool := m.instance("tool", func(cfg *listener.Config) {
-					cfg.Store = troubledLoads{cfg.Store.(listener.TxStore[*txData]), before}
-				})
-				err := listener.Reset(t.Context(), tool, func(context.Context, *txData) error { return errors.New("typo") })
-				require.EqualError(t, err, `listener "l": reset: rolled back: typo`)
-				m.round()
-				m.requireCaughtUp(a)
-			})
-		})
-	}
 }
 
 func TestSavingTheCheckpointMovesAllPartitions(t *testing.T) {

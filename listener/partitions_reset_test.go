@@ -2,89 +2,178 @@ package listener_test
 
 import (
 	"context"
-	"fmt"
-	"sync"
+	"errors"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/app/checkpoints"
+	"github.com/goeventstore/eventstore/internal/base/pause"
 	"github.com/goeventstore/eventstore/listener"
 )
 
-// watchedTxStore calls before ahead of each transaction.
-type watchedTxStore struct {
-	*leasedTxStore
-	before func()
+func TestResetCoversAllPartitions(t *testing.T) {
+	withTeam(t, "tx", func(t *testing.T, m *team) {
+		a, stopA := m.start("a")
+		_, stopB := m.start("b")
+		time.Sleep(5 * time.Second)
+		m.round()
+		for _, l := range []*listener.Listener{a, m.instance("tool"), m.instance("tool", partitions(0))} {
+			m.round()
+			require.NoError(t, listener.Reset(t.Context(), l, m.clear))
+			m.round()
+			m.requireCaughtUp(a)
+			time.Sleep(5 * time.Second)
+
+			require.ErrorContains(t, listener.Reset(t.Context(), l, func(context.Context, *txData) error { return errors.New("typo") }), "typo")
+			m.round()
+			m.requireCaughtUp(a)
+			require.Equal(t, []int{3, 3}, m.shares())
+		}
+		stopA()
+		stopB()
+		require.NoError(t, listener.Reset(t.Context(), a, m.clear))
+		l, _ := m.start("c", partitions(4))
+		m.requireCaughtUp(l)
+	})
 }
 
-func (s watchedTxStore) InTx(ctx context.Context, name string, do txFunc) error {
-	s.before()
-	return s.leasedTxStore.InTx(ctx, name, do)
+func TestPartitionsWaitAfterAResetThatCrashed(t *testing.T) {
+	withTeam(t, "tx", func(t *testing.T, m *team) {
+		a, _ := m.start("a")
+		time.Sleep(time.Second)
+		require.Panics(t, func() {
+			_ = listener.Reset(t.Context(), m.instance("tool"), func(context.Context, *txData) error { panic("crash") })
+		})
+		m.round()
+		time.Sleep(time.Minute)
+		require.Len(t, m.behind(), teamKeys)
+		require.ErrorContains(t, a.Status().LastError, "call Reset again")
+		require.ErrorContains(t, catchUpWithin(t, a, time.Second), "call Reset again")
+		require.NoError(t, listener.Reset(t.Context(), a, m.clear))
+		m.requireCaughtUp(a)
+	})
 }
 
-// saveSplit stores three partitions, and this text as the checkpoint of their listener.
-func saveSplit(t *testing.T, db listener.Store, whole string) {
-	t.Helper()
-	const part = "after 4 with epoch 1"
-	for name, text := range map[string]string{"l": whole, "l/partition-0": part, "l/partition-1": part, "l/partition-2": part} {
-		var at eventstore.Checkpoint
-		require.NoError(t, at.UnmarshalText([]byte(text)))
-		require.NoError(t, db.Save(t.Context(), name, at))
+// A failover undoes a reset while the next split is under way, which then overwrites a restored checkpoint.
+func TestFailedResetsDoNotReviveAnOverwrittenPartition(t *testing.T) {
+	withTeam(t, "tx", func(t *testing.T, m *team) {
+		a, _ := m.start("a")
+		m.round()
+		m.requireCaughtUp(a)
+
+		stored, err := m.cfg.Store.Load(t.Context(), "l")
+		require.NoError(t, err)
+		whole, err := checkpoints.Decode(stored)
+		require.NoError(t, err)
+		ofNextSplit := checkpoints.State{At: eventstore.Start, Epoch: whole.Layout.Last + 3}
+		require.NoError(t, m.cfg.Store.Save(t.Context(), "l/partition-4", ofNextSplit.Encode()))
+
+		errTypo := errors.New("typo")
+		for range 5 { // the team's handler fails the test if it gets an event twice
+			err := listener.Reset(t.Context(), a, func(context.Context, *txData) error { return errTypo })
+			require.ErrorIs(t, err, errTypo)
+			require.ErrorContains(t, err, `"l/partition-4" is newer`)
+			m.round()
+			time.Sleep(time.Minute)
+			require.ErrorContains(t, catchUpWithin(t, a, time.Second), "call Reset again")
+		}
+
+		require.NoError(t, listener.Reset(t.Context(), a, m.clear))
+		m.requireCaughtUp(a)
+	})
+}
+
+// troubledStore is a store that calls before ahead of each request, and returns its error.
+type troubledStore struct {
+	listener.TxStore[*txData]
+	before func(ctx context.Context, isLoad bool, name string) error
+}
+
+func (s troubledStore) Load(ctx context.Context, name string) (eventstore.Checkpoint, error) {
+	if err := s.before(ctx, true, name); err != nil {
+		return eventstore.Start, err
 	}
+	return s.TxStore.Load(ctx, name)
 }
 
-func resetThrough(ctx context.Context, m *team, store watchedTxStore) error {
-	l, err := listener.NewTx(m.client, listener.Config{Name: "l", Stream: "s"}, store, func(context.Context, *txData, eventstore.ResolvedEvent) error { return nil })
-	if err != nil {
+func (s troubledStore) InTx(ctx context.Context, name string, do func(*txData, eventstore.Checkpoint) (eventstore.Checkpoint, error)) error {
+	if err := s.before(ctx, false, name); err != nil {
 		return err
 	}
-	return listener.Reset(ctx, l, m.clear)
+	return s.TxStore.InTx(ctx, name, do)
 }
 
-// A partition that kept its epoch could commit into the empty read model.
-func TestResetStopsAllPartitionsAlthoughTheStoreLosesCommits(t *testing.T) {
-	const transactions = 9 // of a reset without a fault
-	const whole = "after 0 with partitions 3 epochs 1-1 (in use: do not clear)"
-	withTeam(t, "tx", func(t *testing.T, m *team) {
-		for _, stored := range []string{whole, whole + ", reset 2"} { // the second is from a reset that has crashed
-			for kept := range transactions {
-				for failover := kept; failover < transactions; failover++ {
-					db := newLeasedTxStore()
-					saveSplit(t, db, stored)
-					var history []txData
-					before := func() {
-						history = append(history, db.data)
-						if len(history) == failover+1 {
-							db.data = history[kept]
+// resetWithTypo calls Reset from another process, with a function that fails, on a store with trouble.
+func (m *team) resetWithTypo(ctx context.Context, before func(ctx context.Context, isLoad bool, name string) error) error {
+	tool := m.instance("tool", func(cfg *listener.Config) {
+		cfg.Store = troubledStore{cfg.Store.(listener.TxStore[*txData]), before}
+	})
+	return listener.Reset(ctx, tool, func(context.Context, *txData) error { return errors.New("typo") })
+}
+
+func TestPartitionsContinueAfterAFailedResetOnATroubledStore(t *testing.T) {
+	for name, before := range map[string]func(context.Context, bool, string) error{
+		"slow": func(ctx context.Context, _ bool, _ string) error { return pause.For(ctx, 2*time.Second) },
+		"garbled": func(_ context.Context, isLoad bool, name string) error {
+			if isLoad && name == "l/partition-4" {
+				return eventstore.ErrArgument
+			}
+			return nil
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withTeam(t, "tx", func(t *testing.T, m *team) {
+				a, _ := m.start("a")
+				m.round()
+				m.requireCaughtUp(a)
+
+				require.EqualError(t, m.resetWithTypo(t.Context(), before), `listener "l": reset: rolled back: typo`)
+				m.round()
+				m.requireCaughtUp(a)
+			})
+		})
+	}
+}
+
+// From each request of a reset on, in turn, the store is down for a while, or the caller has given up.
+func TestPartitionsContinueWhereverAResetFails(t *testing.T) {
+	errDown := errors.New("connection refused")
+	for _, cause := range []error{errDown, context.Canceled} {
+		withTeam(t, "tx", func(t *testing.T, m *team) {
+			a, _ := m.start("a")
+			m.round()
+			m.requireCaughtUp(a)
+
+			total := 0 // the last of these requests lets the partitions continue
+			require.ErrorContains(t, m.resetWithTypo(t.Context(), func(context.Context, bool, string) error { total++; return nil }), "typo")
+			require.Greater(t, total, 2*m.cfg.Partitions)
+
+			for failing := 1; failing < total; failing++ {
+				ctx, cancel := context.WithCancel(t.Context())
+				requests := 0
+				var failedAt time.Time
+				err := m.resetWithTypo(ctx, func(ctx context.Context, _ bool, _ string) error {
+					if requests++; requests == failing {
+						failedAt = time.Now()
+						if errors.Is(cause, context.Canceled) {
+							cancel()
 						}
 					}
-					require.NoError(t, resetThrough(t.Context(), m, watchedTxStore{db, before}))
-					require.Equal(t, eventstore.Start, db.data.checkpoints["l"])
-					for number := range 3 {
-						at := db.data.checkpoints[fmt.Sprint("l/partition-", number)]
-						require.Equal(t, "after 4 with epoch 2", at.String(), "the store has kept %d of %d commits", kept, failover)
+					if errors.Is(cause, errDown) && time.Since(failedAt) < time.Second {
+						return errDown
 					}
-				}
-			}
-		}
-	})
-}
+					return pause.For(ctx, time.Second)
+				})
+				cancel()
+				require.ErrorIs(t, err, cause)
+				require.Less(t, time.Since(failedAt), 4*time.Second, "a request for each partition takes longer")
 
-func TestConcurrentResetsOfPartitionsEnd(t *testing.T) {
-	withTeam(t, "tx", func(t *testing.T, m *team) {
-		store := watchedTxStore{newLeasedTxStore(), func() { time.Sleep(time.Second) }}
-		saveSplit(t, store, "after 0 with partitions 3 epochs 1-1 (in use: do not clear)")
-		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-		defer cancel()
-		errs := make([]error, 3)
-		var resets sync.WaitGroup
-		for i := range errs {
-			resets.Go(func() { errs[i] = resetThrough(ctx, m, store) })
-			time.Sleep(1300 * time.Millisecond)
-		}
-		resets.Wait()
-		require.Equal(t, make([]error, 3), errs)
-	})
+				m.round()
+				m.requireCaughtUp(a)
+			}
+		})
+	}
 }
