@@ -3,14 +3,18 @@ package listener_test
 import (
 	"context"
 	"errors"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/cenkalti/backoff/v4"
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/eventstoretest"
+	"github.com/goeventstore/eventstore/internal/base/pause"
 	"github.com/goeventstore/eventstore/listener"
 )
 
@@ -122,5 +126,74 @@ func TestASaveDoesNotLengthenTheBackoffOfAnEvent(t *testing.T) {
 			second := <-attempts
 			require.Equal(t, time.Hour, second.Sub(first))
 		})
+	}
+}
+
+// lockedSaves is a store whose saves block while a migration has locked its table.
+type lockedSaves struct {
+	listener.Store
+	isLocked atomic.Bool
+}
+
+func (s *lockedSaves) Save(ctx context.Context, name string, at eventstore.Checkpoint) error {
+	for s.isLocked.Load() {
+		if err := pause.For(ctx, time.Second); err != nil {
+			return err
+		}
+	}
+	return s.Store.Save(ctx, name, at)
+}
+
+// failingFor returns a handler that locks the store at its first call, and fails for event 3 during the next ten seconds.
+func (s *lockedSaves) failingFor(failure error, isHandled *atomic.Bool) listener.Handler {
+	var lockedAt time.Time
+	return func(_ context.Context, e eventstore.ResolvedEvent) error {
+		switch {
+		case lockedAt.IsZero():
+			lockedAt = time.Now()
+			s.isLocked.Store(true)
+		case e.Event.Number == 3 && time.Since(lockedAt) < 10*time.Second:
+			return failure
+		case e.Event.Number == 3:
+			isHandled.Store(true)
+		}
+		return nil
+	}
+}
+
+func TestABlockedSaveDoesNotEndTheRetriesOfAnEvent(t *testing.T) {
+	for _, kind := range []string{"plain", "batch", "patch"} {
+		for _, failure := range []error{errors.New("a bug"), listener.ErrStoreUnavailable} {
+			t.Run(kind+"/"+failure.Error(), func(t *testing.T) {
+				bubble(t, func(t *testing.T, _ *eventstoretest.Server, c *eventstore.Client) {
+					write(t, c, 0, 4)
+					store := &lockedSaves{Store: listener.MemoryStore()}
+					cfg := listener.Config{Stream: "s", Store: store}
+					var isHandled atomic.Bool
+					handler := store.failingFor(failure, &isHandled)
+
+					var patching sync.WaitGroup
+					if kind == "patch" {
+						l := newRunning(t, c, cfg, succeed)
+						patching.Go(func() {
+							_, err := l.RunPatch(t.Context(), listener.PatchConfig{Name: "fix"}, handler)
+							assert.NoError(t, err)
+						})
+					} else {
+						keepRunning(t, newOfKind(t, kind, c, cfg, handler))
+					}
+
+					time.Sleep(time.Minute)
+					assert.True(t, isHandled.Load())
+
+					store.isLocked.Store(false)
+					patching.Wait()
+					time.Sleep(time.Minute)
+					saved, err := store.Load(t.Context(), "s")
+					require.NoError(t, err)
+					require.Equal(t, eventstore.After(3), saved)
+				})
+			})
+		}
 	}
 }

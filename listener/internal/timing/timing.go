@@ -19,7 +19,7 @@ import (
 // Limits and intervals.
 const (
 	// LastSave is how long the save at the end of a run may take. A transaction that has begun by then has the same
-	// time.
+	// time, and a save between two attempts of an event has at least as much.
 	LastSave = 5 * time.Second
 	// Hang is how long a handler, a save or a consumer may block before that is reported.
 	Hang = time.Minute
