@@ -20,7 +20,8 @@
 // # Interrupts
 //
 // After Ctrl-C or SIGTERM, a command waits up to 5 seconds for the reader of its output, and as long for the reader of
-// its standard error (dev: 1 second). It then discards what is left, so the last line can be incomplete.
+// its standard error (dev: 1 second). It then discards what is left, so the last line can be incomplete. The exit
+// code is then 1.
 //
 // # Shell completion
 //

@@ -24,7 +24,7 @@ func TestFollowPrintsEachRowAtOnceAndKeepsTheColumns(t *testing.T) {
 
 func TestATableOfEventsFitsTheTerminal(t *testing.T) {
 	var out strings.Builder
-	p := newPrinter(output{"table"}, stdio{out: &out})
+	p := newPrinter(output{"table"}, stdio{out: &out}, outputBuffer)
 	p.table.lineWidth = 80
 	long := strings.Repeat("n", 200)
 	for _, e := range []eventstore.Event{

@@ -49,7 +49,7 @@ func (r *read) Run(ctx context.Context, std stdio) error {
 		if r.Backward {
 			opts = append(opts, eventstore.Backward())
 		}
-		p := newPrinter(r.output, std)
+		p := newPrinter(r.output, std, outputBuffer)
 		return errors.Join(p.printAll(source.events(ctx, c, from, r.Count, opts...)), p.flush())
 	})
 }

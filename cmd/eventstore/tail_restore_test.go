@@ -21,7 +21,7 @@ func TestTailEndsAfterARestore(t *testing.T) {
 		defer cancel()
 		var out strings.Builder
 		command := tail{Stream: "s", Count: 10, Follow: true}
-		require.ErrorIs(t, command.print(ctx, p.Client, newPrinter(output{}, stdio{out: &out})), eventstore.ErrHistoryChanged)
+		require.ErrorIs(t, command.print(ctx, p.Client, newPrinter(output{}, stdio{out: &out}, outputBuffer)), eventstore.ErrHistoryChanged)
 		require.Equal(t, 1, strings.Count(out.String(), "\n"))
 	})
 }

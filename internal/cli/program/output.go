@@ -4,7 +4,9 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"fmt"
 	"io"
+	"runtime"
 	"sync/atomic"
 	"time"
 )
@@ -16,12 +18,26 @@ const OutputTimeout = 5 * time.Second
 // without a message, because its standard error may be the same full pipe.
 var ErrAbandoned = errors.New("the output was not read after an interrupt")
 
+// ErrCut matches [ErrAbandoned], and means that the reader may have got only a part of the abandoned write.
+var ErrCut = fmt.Errorf("%w, and may end in the middle of a line", ErrAbandoned)
+
+// atomicWrite returns the size up to which a pipe takes all of a write or nothing, which POSIX calls PIPE_BUF.
+func atomicWrite() int {
+	switch runtime.GOOS {
+	case "linux":
+		return 4096
+	case "windows": // promises nothing
+		return 0
+	}
+	return 512
+}
+
 // AbandonAfter returns a writer that lets a program end although w blocks. A signal does not end a write to a full
 // pipe.
 //
 // Until ctx is done, a write takes as long as w needs. From then on, all writes together wait for at most timeout, and
-// then fail with [ErrAbandoned]. The time between writes does not count, so a command can go on working after an
-// interrupt. An abandoned write keeps its goroutine until w returns or the process exits.
+// then fail with [ErrAbandoned] or [ErrCut]. The time between writes does not count, so a command can go on working
+// after an interrupt. An abandoned write keeps its goroutine until w returns or the process exits.
 func AbandonAfter(ctx context.Context, w io.Writer, timeout time.Duration) io.Writer {
 	a := &abandonableWriter{to: w, interrupted: ctx.Done()}
 	a.timeLeft.Store(int64(timeout))
@@ -65,6 +81,9 @@ func (a *abandonableWriter) Write(b []byte) (int, error) {
 		return r.n, r.err
 	case <-time.After(time.Duration(a.timeLeft.Load())):
 		a.timeLeft.Store(0)
+		if len(b) > atomicWrite() {
+			return 0, ErrCut
+		}
 		return 0, ErrAbandoned
 	}
 }
