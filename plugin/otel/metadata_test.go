@@ -104,6 +104,17 @@ func TestExtract(t *testing.T) {
 	require.Equal(t, "blue", baggage.FromContext(ctx).Member("tenant").Value())
 }
 
+func TestTheStoredFormOfATraceContext(t *testing.T) {
+	const stored = "{" + ours + "}"
+	r := record()
+
+	written := r.Inject(trace.ContextWithSpanContext(t.Context(), spanContext(t)), some(1))
+	require.JSONEq(t, stored, string(written[0].Metadata))
+
+	ctx := r.Extract(t.Context(), read(stored))
+	require.Equal(t, spanContext(t).WithRemote(true), trace.SpanContextFromContext(ctx))
+}
+
 func TestExtractReadsWhatTheOfficialClientsWrite(t *testing.T) {
 	metadata := `{"$correlationId":"c","$traceId":"` + traceID + `","$spanId":"` + spanID + `"}`
 	ctx := record().Extract(t.Context(), read(metadata))
