@@ -134,3 +134,19 @@ func TestTheIDOfAFailureRecordInFIPSMode(t *testing.T) {
 	require.NoError(t, err)
 	require.Equal(t, "4642da15-560e-5a2f-947a-d6b6fbc1c91f", record.Original().ID.String())
 }
+
+func TestTheStoredFormOfAPatch(t *testing.T) {
+	bubble(t, func(t *testing.T, _ *eventstoretest.Server, c *eventstore.Client) {
+		write(t, c, 0, 8)
+		store := listener.MemoryStore()
+		for name, text := range map[string]string{"l": "after 7", "l/patch/fees": "after 2", "l/patch-until/fees": "after 4"} {
+			var at eventstore.Checkpoint
+			require.NoError(t, at.UnmarshalText([]byte(text)))
+			require.NoError(t, store.Save(t.Context(), name, at))
+		}
+
+		got, err := patched(t, c, listener.Config{Name: "l", Stream: "s", Store: store}, listener.PatchConfig{Name: "fees"})
+		require.NoError(t, err)
+		require.Equal(t, []string{"3@s", "4@s"}, got)
+	})
+}

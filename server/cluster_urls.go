@@ -24,7 +24,8 @@ func (c *Cluster) URL() string {
 
 // AdminURL returns [Cluster.URL] with the default admin credentials, such as
 // gossip://admin:changeit@127.0.0.1:2113,127.0.0.1:2123. Pass it to eventstore.Connect after [Cluster.WaitReady] has
-// returned. If Dialect.TLS is set, the client must also trust the certificate in Config.TLS.
+// returned. If Dialect.TLS is set, the client must also trust the certificate in Config.TLS. The string then ends with
+// ?tls=true, so append further settings with &.
 func (c *Cluster) AdminURL() string {
 	url := withAdmin(c.URL())
 	if c.cfg.Dialect.TLS {

@@ -1,4 +1,4 @@
-// The options and names that commit c3d9a2b7 has released. This file never changes.
+// The options and names that commit c3d9a2b7 has added.
 import assert from "node:assert/strict";
 import fs from "node:fs";
 import { tmpdir } from "node:os";

@@ -1,4 +1,4 @@
-"""The arguments and names that commit c3d9a2b7 has released. This file never changes."""
+"""The arguments and names that commit c3d9a2b7 has added."""
 
 from pathlib import Path
 

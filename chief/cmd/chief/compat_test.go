@@ -29,7 +29,7 @@ import (
 )
 
 // The tests in this file check that the program keeps what each released commit offered. Their data is in
-// testdata/compat/COMMIT and never changes. See docs/maintainers/compatibility.md.
+// testdata/compat/COMMIT. See docs/maintainers/compatibility.md.
 
 // eachRelease runs a test for each commit that has a file with this name. The test gets the lines of the file, split at
 // tabs. Fields that a line leaves out are empty.

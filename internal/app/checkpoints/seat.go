@@ -19,7 +19,7 @@ type Seat struct {
 	HasProblem bool   `json:"problem,omitzero"`    // only with Config.Report
 	Handled    int64  `json:"handled,omitzero"`    // Status.Handled and Status.GivenUp
 
-	// Release 2c300d75 ignores the fields below.
+	// The fields below may be absent in stored records.
 	Strain Severity `json:"strain,omitzero"`
 	// View is a checksum of the layout and all membership records, if this instance reads them for the others.
 	View string `json:"view,omitzero"`

@@ -18,9 +18,6 @@ var ErrInvalid = errors.New("is not a valid checkpoint")
 //	after 5 held 17-3-40
 //	after 5 held 17 with epoch 2
 //	after 5 with partitions 8 epochs 2-3 (in use: do not clear), reset 1, own key
-//
-// Release 2c300d75 ignores text after "with" that it does not know, and trusts the position. So never put anything
-// there that it must not overlook.
 type State struct {
 	At     eventstore.Checkpoint // without a suffix
 	Held   HeldRef
@@ -34,7 +31,7 @@ type State struct {
 	IsPartial bool
 }
 
-// KeyKind says whether a listener has a Config.Key. It is empty in what 2c300d75 has stored.
+// KeyKind says whether a listener has a Config.Key. It may be absent in stored states.
 type KeyKind string
 
 // The kinds of key.
