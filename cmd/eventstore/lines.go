@@ -158,23 +158,22 @@ func (c *lineCounter) Read(b []byte) (n int, err error) {
 		return 0, errLongLine
 	}
 
-	for n < len(b) {
-		b[n], err = c.text.ReadByte()
+	for isDone := false; !isDone && n < len(b); {
+		var part []byte
+		part, err = c.take(len(b) - n)
 		if err != nil {
 			break
 		}
+		n += copy(b[n:], part)
 
-		if b[n] == '\n' {
-			n++
-			c.lineBreaks++
-			if c.inLine {
-				c.inLine = false
-				break
-			}
-		} else if c.inLine || strings.IndexByte(blanks, b[n]) < 0 {
-			n++
-			c.line = c.lineBreaks + 1
+		if len(part) > 0 && part[0] != '\n' {
 			c.inLine = true
+			c.line = c.lineBreaks + 1
+		}
+		if bytes.HasSuffix(part, []byte("\n")) {
+			isDone = c.inLine
+			c.inLine = false
+			c.lineBreaks++
 		}
 	}
 
@@ -184,6 +183,20 @@ func (c *lineCounter) Read(b []byte) (n int, err error) {
 	}
 	c.size += n
 	return n, nil // any error is returned again by the next read
+}
+
+// take consumes up to limit bytes of the current line, and returns them without indentation.
+func (c *lineCounter) take(limit int) ([]byte, error) {
+	part, err := c.text.Peek(min(max(c.text.Buffered(), 1), limit))
+	if end := bytes.IndexByte(part, '\n'); end >= 0 {
+		part = part[:end+1]
+	}
+	_, _ = c.text.Discard(len(part))
+
+	if !c.inLine {
+		part = bytes.TrimLeft(part, blanks)
+	}
+	return part, err
 }
 
 // inputLine is one JSON value read from standard input, or the error that stopped the reading. At the end of the input,
