@@ -106,13 +106,14 @@ func (s troubledStore) InTx(ctx context.Context, name string, do func(*txData, e
 	return s.TxStore.InTx(ctx, name, do)
 }
 
-// resetWithTypo calls Reset from another process, with a function that fails, on a store with trouble.
-func (m *team) resetWithTypo(ctx context.Context, before func(ctx context.Context, isLoad bool, name string) error) error {
-	tool := m.instance("tool", func(cfg *listener.Config) {
+// troubledTool returns the listener of another process, whose store has trouble.
+func (m *team) troubledTool(before func(ctx context.Context, isLoad bool, name string) error) *listener.Listener {
+	return m.instance("tool", func(cfg *listener.Config) {
 		cfg.Store = troubledStore{cfg.Store.(listener.TxStore[*txData]), before}
 	})
-	return listener.Reset(ctx, tool, func(context.Context, *txData) error { return errors.New("typo") })
 }
+
+func deleteWithTypo(context.Context, *txData) error { return errors.New("typo") }
 
 func TestPartitionsContinueAfterAFailedResetOnATroubledStore(t *testing.T) {
 	for name, before := range map[string]func(context.Context, bool, string) error{
@@ -130,7 +131,7 @@ func TestPartitionsContinueAfterAFailedResetOnATroubledStore(t *testing.T) {
 				m.round()
 				m.requireCaughtUp(a)
 
-				require.EqualError(t, m.resetWithTypo(t.Context(), before), `listener "l": reset: rolled back: typo`)
+				require.EqualError(t, listener.Reset(t.Context(), m.troubledTool(before), deleteWithTypo), `listener "l": reset: rolled back: typo`)
 				m.round()
 				m.requireCaughtUp(a)
 			})
@@ -148,14 +149,15 @@ func TestPartitionsContinueWhereverAResetFails(t *testing.T) {
 			m.requireCaughtUp(a)
 
 			total := 0 // the last of these requests lets the partitions continue
-			require.ErrorContains(t, m.resetWithTypo(t.Context(), func(context.Context, bool, string) error { total++; return nil }), "typo")
+			counting := m.troubledTool(func(context.Context, bool, string) error { total++; return nil })
+			require.ErrorContains(t, listener.Reset(t.Context(), counting, deleteWithTypo), "typo")
 			require.Greater(t, total, 2*m.cfg.Partitions)
 
 			for failing := 1; failing < total; failing++ {
 				ctx, cancel := context.WithCancel(t.Context())
 				requests := 0
 				var failedAt time.Time
-				err := m.resetWithTypo(ctx, func(ctx context.Context, _ bool, _ string) error {
+				tool := m.troubledTool(func(ctx context.Context, _ bool, _ string) error {
 					if requests++; requests == failing {
 						failedAt = time.Now()
 						if errors.Is(cause, context.Canceled) {
@@ -167,6 +169,7 @@ func TestPartitionsContinueWhereverAResetFails(t *testing.T) {
 					}
 					return pause.For(ctx, time.Second)
 				})
+				err := listener.Reset(ctx, tool, deleteWithTypo)
 				cancel()
 				require.ErrorIs(t, err, cause)
 				require.Less(t, time.Since(failedAt), 4*time.Second, "a request for each partition takes longer")
