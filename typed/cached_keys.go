@@ -2,6 +2,7 @@ package typed
 
 import (
 	"context"
+	"errors"
 	"hash/maphash"
 	"sync"
 	"sync/atomic"
@@ -49,8 +50,9 @@ type personKeyID struct {
 }
 
 type cachedKey struct {
-	key      Key
-	isErased bool      // the key was erased
+	key      Key       // what the store has returned, which can be a newer key
+	found    bool      // the store has returned a key
+	isErased bool      // the key with the wanted ID was erased
 	until    time.Time // when the key must be read from the store again
 }
 
@@ -60,9 +62,61 @@ const (
 	maxOrigins = 100_000
 )
 
-// findID returns a person's key with the given ID, and how long it may be used. It reads the key store unless the key
-// is cached. The expiry is nil if the key was erased.
-func (c *cachedKeys) findID(ctx context.Context, person string, id keyID) (Key, *erasure.Expiry, error) {
+// personCache is the cache that a call for a person has reached. The zero value stands for no cache.
+type personCache struct {
+	keys   *cachedKeys
+	person string // the name that the cache was given, which a wrapper may have changed
+}
+
+// Find implements Keys. It uses the cache only if the call is for decrypting.
+func (c *cachedKeys) Find(ctx context.Context, person string) (k Key, found bool, err error) {
+	call := keyCallOf(ctx)
+	if call == nil {
+		return c.Keys.Find(ctx, person)
+	}
+	if !call.mayUseCache {
+		defer call.reportCache(personCache{c, person}, nil)
+		return c.Keys.Find(ctx, person)
+	}
+
+	known, expiry, err := c.findID(ctx, person, call.id)
+	if err != nil && !errors.Is(err, ErrKeyMissing) {
+		return Key{}, false, err
+	}
+	call.reportMissing(err)
+	call.reportCache(personCache{c, person}, expiry)
+	return known.key, known.found, nil
+}
+
+// Key implements Keys. It refuses to supply a key for a value that is a copy of erased data.
+func (c *cachedKeys) Key(ctx context.Context, person string) (Key, error) {
+	call := keyCallOf(ctx)
+	if call == nil || call.value == nil {
+		return c.Keys.Key(ctx, person)
+	}
+
+	cache := personCache{c, person}
+	defer call.reportCache(cache, nil)
+	origin, isCopy := cache.originOf(call.value)
+	if !isCopy {
+		return c.Keys.Key(ctx, person)
+	}
+
+	// Do not create a key. If there is none, the write is refused, and a refused write must not leave a key.
+	k, found, err := c.Keys.Find(ctx, person)
+	if err != nil {
+		return k, err
+	}
+	if !found || k.id() != origin {
+		cache.forget()
+		return Key{}, &erasure.Error{Person: person}
+	}
+	return k, nil
+}
+
+// findID looks up a person's key with the given ID, and returns how long it may be used. It reads the key store unless
+// the key is cached. The expiry is nil if the key was erased.
+func (c *cachedKeys) findID(ctx context.Context, person string, id keyID) (cachedKey, *erasure.Expiry, error) {
 	c.mu.Lock()
 	known := c.known[personKeyID{person, id}]
 	erased := c.erasures.Load()
@@ -70,17 +124,17 @@ func (c *cachedKeys) findID(ctx context.Context, person string, id keyID) (Key, 
 
 	if now := time.Now(); !now.Before(known.until) {
 		k, found, err := findStored(ctx, c.Keys, person, id)
+		known = cachedKey{key: k, found: found, isErased: !found || k.id() != id, until: now.Add(c.keep)}
 		if err != nil {
-			return k, nil, err
+			return known, nil, err
 		}
-		known = cachedKey{key: k, isErased: !found || k.id() != id, until: now.Add(c.keep)}
 		c.remember(personKeyID{person, id}, known, erased)
 	}
 
 	if known.isErased {
-		return Key{}, nil, nil
+		return known, nil, nil
 	}
-	return known.key, &erasure.Expiry{Until: known.until, Erasures: &c.erasures, Seen: erased}, nil
+	return known, &erasure.Expiry{Until: known.until, Erasures: &c.erasures, Seen: erased}, nil
 }
 
 // remember caches a key. The erased argument is the value of c.erasures from before the caller fetched the key. If the
@@ -106,14 +160,19 @@ func hashOf(person string, value []byte) uint64 {
 
 // recordValue remembers which key decrypted a value, so that we can keep erased data from being written back. A
 // person's data is erased by deleting their key. If this key is deleted, we can refuse a new write of the same value.
-func (c *cachedKeys) recordValue(person string, id keyID, value []byte) {
+func (p personCache) recordValue(id keyID, value []byte) {
+	c := p.keys
+	if c == nil {
+		return
+	}
+
 	switch string(value) {
 	// Don't track empty values. They reveal nothing about a person, so there is no reason to refuse writing them.
 	case `""`, "0", "false", "[]", "{}":
 		return
 	}
 
-	hash := hashOf(person, value)
+	hash := hashOf(p.person, value)
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
@@ -125,31 +184,41 @@ func (c *cachedKeys) recordValue(person string, id keyID, value []byte) {
 
 // originOf reports whether value is a copy of data that we decrypted earlier, and returns the ID of the key used. It
 // considers only keys that are still cached.
-func (c *cachedKeys) originOf(person string, value []byte) (id keyID, found bool) {
-	hash := hashOf(person, value)
+func (p personCache) originOf(value []byte) (id keyID, found bool) {
+	c := p.keys
+	if c == nil {
+		return id, false
+	}
+
+	hash := hashOf(p.person, value)
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
 	id, found = c.origins[hash]
-	known := c.known[personKeyID{person, id}]
+	known := c.known[personKeyID{p.person, id}]
 	return id, found && !known.isErased && time.Now().Before(known.until)
 }
 
 // Erase implements Keys.
 func (c *cachedKeys) Erase(ctx context.Context, person string) error {
-	defer c.forget(person) // runs last, so that it also evicts a key that is read during the erasure
+	defer personCache{c, person}.forget() // runs last, so that it also evicts a key that is read during the erasure
 	return c.Keys.Erase(ctx, person)
 }
 
-// forget evicts a person's keys from the cache.
-func (c *cachedKeys) forget(person string) {
+// forget evicts the person's keys from the cache.
+func (p personCache) forget() {
+	c := p.keys
+	if c == nil {
+		return
+	}
+
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
 	// Invalidate any decrypted data that is cached elsewhere. Those caches watch this counter for changes.
 	c.erasures.Add(1)
 	for id := range c.known {
-		if id.person == person {
+		if id.person == p.person {
 			delete(c.known, id)
 		}
 	}

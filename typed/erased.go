@@ -48,7 +48,7 @@ func (e erasedError) Unwrap() []error { return []error{e.cause, listener.ErrStor
 // encryption supplies the encryption keys for one call of Encode. It looks up each person's key only once.
 type encryption struct {
 	lookup
-	byPerson map[string]Key
+	byPerson map[string]foundKey
 	stored   map[erasure.KeyID]bool // the keys that this call has already found in the key store
 	erased   error                  // the first ErrErased of this call; later lookups return it too
 }
@@ -60,7 +60,7 @@ func (e *encryption) key(person string, value []byte) (Key, error) {
 	case e.erased != nil:
 		return Key{}, e.erased
 	case e.byPerson == nil:
-		e.byPerson = make(map[string]Key)
+		e.byPerson = make(map[string]foundKey)
 		e.stored = make(map[erasure.KeyID]bool)
 	}
 
@@ -69,23 +69,17 @@ func (e *encryption) key(person string, value []byte) (Key, error) {
 		e.erased = erasedError{err}
 		return Key{}, e.erased
 	}
-	return k, err
+	return k.Key, err
 }
 
 // choose returns the key with which to encrypt a person's value, and creates one if necessary.
-func (e *encryption) choose(ctx context.Context, person string, value []byte) (k Key, err error) {
+func (e *encryption) choose(ctx context.Context, person string, value []byte) (k foundKey, err error) {
 	trace := erasure.From(ctx)
-	cached, _ := e.keys.(*cachedKeys)
-	origin, isCopy := keyID{}, false
-	if cached != nil && trace != nil {
-		origin, isCopy = cached.originOf(person, value)
-	}
-
 	k, found := e.byPerson[person]
 	if !found {
 		// If the caller has read this person's data, only look up their key, and don't create one yet. The key may have
 		// been deleted since, to erase that data, and the checks below must be able to see that.
-		if isCopy || trace.Has(person) {
+		if trace.Has(person) {
 			if k, found, err = e.existing(ctx, person); err != nil {
 				return k, err
 			}
@@ -97,44 +91,59 @@ func (e *encryption) choose(ctx context.Context, person string, value []byte) (k
 		}
 	}
 
-	if isCopy && (!found || k.id() != origin) {
-		// Refuse the write. The value is a copy of data that was erased since, and storing it would undo the erasure.
-		cached.forget(person)
-		return k, &erasure.Error{Person: person}
-	}
-
 	if !found {
-		// Create a missing key only now that the write has passed all checks. A rejected write must not leave one.
-		if k, err = e.create(ctx, person); err != nil {
+		// Create a missing key only now that the write has passed the checks. A rejected write must not leave one.
+		if k, err = e.create(ctx, person, value); err != nil {
 			return k, err
 		}
 	}
+
+	if trace != nil {
+		if origin, isCopy := k.cache.originOf(value); isCopy && k.id() != origin {
+			// Refuse the write. The value is a copy of data that was erased since, and storing it would undo that.
+			k.cache.forget()
+			return k, &erasure.Error{Person: person}
+		}
+	}
+
 	e.byPerson[person] = k
 	return k, nil
 }
 
 // existing returns a person's current key from the key store, without creating a key.
-func (e *encryption) existing(ctx context.Context, person string) (Key, bool, error) {
+func (e *encryption) existing(ctx context.Context, person string) (foundKey, bool, error) {
 	ctx, cancel := context.WithTimeout(ctx, keyStoreTimeout)
 	defer cancel()
 
-	k, found, err := e.keys.Find(ctx, person)
+	call := new(keyCall)
+	k, found, err := e.keys.Find(call.in(ctx), person)
 	if err != nil {
-		return k, false, keysError(person, err)
+		return foundKey{}, false, keysError(person, err)
 	}
 	if found {
 		e.stored[k.id()] = true
 	}
-	return k, found, nil
+	return foundKey{k, call.result().cache}, found, nil
 }
 
-// create returns a person's key from the key store, which creates it if necessary.
-func (e *encryption) create(ctx context.Context, person string) (Key, error) {
+// create returns a person's key from the key store, which creates it if necessary. If ctx tracks keys, a cache refuses
+// to supply a key for a value that is a copy of erased data.
+func (e *encryption) create(ctx context.Context, person string, value []byte) (k foundKey, err error) {
 	ctx, cancel := context.WithTimeout(ctx, keyStoreTimeout)
 	defer cancel()
 
-	k, err := e.keys.Key(ctx, person)
-	if err != nil {
+	if erasure.From(ctx) == nil {
+		k.Key, err = e.keys.Key(ctx, person)
+	} else {
+		call := &keyCall{value: value}
+		k.Key, err = e.keys.Key(call.in(ctx), person)
+		k.cache = call.result().cache
+	}
+
+	switch {
+	case errors.Is(err, ErrErased):
+		return k, &erasure.Error{Person: person} // the cache's error may have another name for the person
+	case err != nil:
 		return k, keysError(person, err)
 	}
 	return k, nil

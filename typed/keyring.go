@@ -11,9 +11,14 @@ import (
 
 // keyring looks up encryption keys during one call that encodes or decodes events.
 type keyring interface {
-	find(person string, id keyID) (k Key, found bool, err error) // found is false if the key was erased
-	decrypted(person string, id keyID, value []byte)
+	find(person string, id keyID) (k foundKey, found bool, err error) // found is false if the key was erased
 	forNewEvents() encrypter
+}
+
+// foundKey is a key together with the cache, if any, through which it was read.
+type foundKey struct {
+	Key
+	cache personCache
 }
 
 // encrypter supplies the keys with which the personal data in new events is encrypted.
@@ -79,37 +84,30 @@ func (l lookup) logger() *slog.Logger {
 }
 
 // find returns a person's key with the given ID. found is false if that key was erased.
-func (l lookup) find(person string, id keyID) (k Key, found bool, err error) {
+func (l lookup) find(person string, id keyID) (foundKey, bool, error) {
 	if l.keys == nil {
-		return Key{}, false, errNoKeys
+		return foundKey{}, false, errNoKeys
 	}
 
 	ctx, cancel := context.WithTimeout(l.base(), keyStoreTimeout)
 	defer cancel()
 
-	var expiry *erasure.Expiry
-	if cached, ok := l.keys.(*cachedKeys); ok {
-		k, expiry, err = cached.findID(ctx, person, id)
-		found = expiry != nil
-	} else {
-		// Key caching is disabled, so make decrypted data expire at once. It must not be cached longer than its key.
-		expiry = &erasure.Expiry{Until: time.Now()}
-		k, found, err = findStored(ctx, l.keys, person, id)
-	}
+	k, expiry, err := findForDecrypting(ctx, l.keys, person, id)
 	if err != nil {
 		return k, false, keysError(person, err)
 	}
-	if !found || k.id() != id { // a different ID means that the person got a new key after an erasure
+	if expiry == nil {
 		return k, false, nil
 	}
 
 	// Record in the context that the caller has read data with this key. Say the key is then deleted to erase that
 	// data. We can now refuse the caller's next write for this person, which might otherwise bring the data back.
 	if trace, keys := erasure.From(ctx), l.keys; trace != nil {
+		cache := k.cache
 		read := erasure.Key{
 			Person:   person,
 			ID:       id,
-			IsStored: func(ctx context.Context) (bool, error) { return isStored(ctx, keys, person, id) },
+			IsStored: func(ctx context.Context) (bool, error) { return isStored(ctx, keys, cache, person, id) },
 		}
 		trace.AddKey(read, expiry, func(ctx context.Context) (bool, error) {
 			_, found, err := lookup{ctx, keys}.find(person, id) //nolint:contextcheck // the lookup has it
@@ -119,16 +117,32 @@ func (l lookup) find(person string, id keyID) (k Key, found bool, err error) {
 	return k, true, nil
 }
 
-// decrypted tells the key cache, if there is one, which key has decrypted a value. If that key is later deleted to
-// erase the person's data, we can recognize the value and refuse to store it again.
-func (l lookup) decrypted(person string, id keyID, value []byte) {
-	if cached, ok := l.keys.(*cachedKeys); ok {
-		cached.recordValue(person, id, value)
+// findForDecrypting returns a person's key with the given ID, from a cache if there is one, and how long the data that
+// it decrypts may be used. The expiry is nil if the key was erased.
+func findForDecrypting(ctx context.Context, keys Keys, person string, id keyID) (foundKey, *erasure.Expiry, error) {
+	if cached, ok := keys.(*cachedKeys); ok { // this only saves the allocations of a keyCall
+		known, expiry, err := cached.findID(ctx, person, id)
+		return foundKey{known.key, personCache{cached, person}}, expiry, err
 	}
+
+	start := time.Now()
+	call := &keyCall{id: id, hasID: true, mayUseCache: true}
+	k, found, err := call.find(ctx, keys, person)
+	if err != nil || !found || k.id() != id { // a different ID means that the person got a new key after an erasure
+		return foundKey{}, nil, err
+	}
+
+	report := call.result()
+	if report.expiry == nil {
+		// The key is not cached, so make decrypted data expire at once. It must not be cached longer than its key.
+		return foundKey{Key: k}, &erasure.Expiry{Until: start}, nil
+	}
+	return foundKey{k, report.cache}, report.expiry, nil
 }
 
-// isStored reports whether the key store still has the key with the given ID. It bypasses any cache.
-func isStored(ctx context.Context, keys Keys, person string, id keyID) (bool, error) {
+// isStored reports whether the key store still has the key with the given ID. It bypasses any cache. cache is where the
+// key was found earlier.
+func isStored(ctx context.Context, keys Keys, cache personCache, person string, id keyID) (bool, error) {
 	ctx, cancel := context.WithTimeout(ctx, keyStoreTimeout)
 	defer cancel()
 
@@ -141,8 +155,6 @@ func isStored(ctx context.Context, keys Keys, person string, id keyID) (bool, er
 	}
 
 	// The key was erased. Tell the cache, so that in-memory state built from the decrypted data is no longer used.
-	if cached, ok := keys.(*cachedKeys); ok {
-		cached.forget(person)
-	}
+	cache.forget()
 	return false, nil
 }

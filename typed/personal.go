@@ -279,10 +279,10 @@ func decryptFields(keys keyring, data []byte) (plain []byte, erased bool, err er
 			erased = true
 			continue
 		}
-		if all[key], err = open(k, s.Person, key, s.Sealed); err != nil {
+		if all[key], err = open(k.Key, s.Person, key, s.Sealed); err != nil {
 			return nil, false, fmt.Errorf("decrypt %q: %w", key, err)
 		}
-		keys.decrypted(s.Person, k.id(), all[key])
+		k.cache.recordValue(k.id(), all[key])
 	}
 
 	if !changed {
