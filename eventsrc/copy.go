@@ -35,23 +35,22 @@ type Lister interface {
 // If both storages come from [On], CopyStreams works like the "eventstore copy" command and yields all names at the
 // end. In that case it also copies truncated and deleted streams, using hidden $filler events in place of the missing
 // ones. It does not delete or truncate a stream whose events the new storage already has. A server's default ACLs are
-// not copied, so set them first.
+// not copied, so set them first. If either storage is wrapped in another type, a truncated stream fails with
+// [ErrTruncated].
 //
 // It is safe to run CopyStreams again after an interruption, because it copies only what is missing. When it has
 // finished, your programs can switch to the new storage alone.
 func CopyStreams(ctx context.Context, to Storage, from Lister, category string) iter.Seq2[string, error] {
 	j := joined{to, from}
 	return func(yield func(string, error) bool) {
-		list := from.Streams
-		if server, ok := from.(clientStorage); ok {
-			if target, ok := to.(clientStorage); ok && category != "" {
-				copyBetweenServers(ctx, target, server, category, yield)
-				return
-			}
-			list = server.streamsAndMetadata
+		source, isFromServer := from.(clientStorage)
+		target, isToServer := to.(clientStorage)
+		if isFromServer && isToServer && category != "" {
+			copyBetweenServers(ctx, target, source, category, yield)
+			return
 		}
 
-		for stream, err := range list(ctx, category+"-") {
+		for stream, err := range from.Streams(context.WithValue(ctx, listMetadataKey{}, true), category+"-") {
 			if err == nil {
 				if err = j.checkAndCopy(ctx, stream); err != nil {
 					err = fmt.Errorf("copy %q: %w", stream, err)
@@ -119,16 +118,25 @@ func (j joined) checkAndCopy(ctx context.Context, stream string) error {
 	if err := j.copy(ctx, stream); err != nil || !hasEvents {
 		return err
 	}
-	return j.copyMetadata(ctx, stream) // j.copy skips this if the new storage already had every event
+
+	// j.copy skips the metadata if the new storage already had every event.
+	_, sources, err := locate(ctx, j.from, stream)
+	if err != nil {
+		return err
+	}
+	return copyMetadata(ctx, j.to, stream, sources)
 }
+
+// listMetadataKey is the context key under which CopyStreams asks a server to also list the streams that have only
+// metadata so far. A context value gets through when the program wraps the storage in its own type.
+type listMetadataKey struct{}
 
 // Streams finds the streams by reading $all, which requires permission to do so.
 func (s clientStorage) Streams(ctx context.Context, prefix string) iter.Seq2[string, error] {
-	return s.names(ctx, eventstore.StreamPrefix(prefix), "")
-}
+	if ctx.Value(listMetadataKey{}) == nil {
+		return s.names(ctx, eventstore.StreamPrefix(prefix), "")
+	}
 
-// streamsAndMetadata yields the names of the streams with a prefix, including streams that have only metadata so far.
-func (s clientStorage) streamsAndMetadata(ctx context.Context, prefix string) iter.Seq2[string, error] {
 	const metadata = "$$"
 	return s.names(ctx, eventstore.StreamPrefix(prefix, metadata+prefix), metadata)
 }

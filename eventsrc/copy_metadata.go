@@ -12,9 +12,10 @@ import (
 	"github.com/goeventstore/eventstore/internal/app/engine"
 )
 
-// copyMetadata copies a stream's metadata, such as its ACL and retention settings, from the old storage to the new.
-func (j joined) copyMetadata(ctx context.Context, stream string) error {
-	old, err := metadataOf(ctx, j.from, stream)
+// copyMetadata copies a stream's metadata, such as its ACL and retention settings, from its locations in the old
+// storage to the new storage.
+func copyMetadata(ctx context.Context, to Storage, stream string, sources []location) error {
+	old, err := metadataOf(ctx, sources)
 	if err != nil {
 		return fmt.Errorf("read the ACL and retention settings from the old storage: %w", err)
 	}
@@ -23,18 +24,23 @@ func (j joined) copyMetadata(ctx context.Context, stream string) error {
 		return nil
 	}
 
-	switch to := j.to.(type) {
+	target, err := targetOf(ctx, to, stream)
+	if err != nil {
+		return err
+	}
+
+	switch storage := target.storage.(type) {
 	case clientStorage:
-		if err := to.addMetadata(ctx, stream, old); err != nil {
+		if err := storage.addMetadata(ctx, target.stream, old); err != nil {
 			return fmt.Errorf("copy the metadata to the new storage: %w", err)
 		}
 	case joined:
 		// Two migrations are chained here, from storage A to B and from B to C. Copy from B to C first, and only then
 		// from A to C. A copy never overwrites a setting, so this order lets B's newer metadata win.
-		if err := to.copy(ctx, stream); err != nil {
+		if err := storage.copy(ctx, target.stream); err != nil {
 			return err
 		}
-		return joined{to.to, j.from}.copyMetadata(ctx, stream)
+		return copyMetadata(ctx, storage.to, target.stream, sources)
 	default:
 		if hasRules {
 			return fmt.Errorf("%w: the new storage (%T) cannot keep the stream's ACL, MaxAge or MaxCount: "+
@@ -44,28 +50,47 @@ func (j joined) copyMetadata(ctx context.Context, stream string) error {
 	return nil
 }
 
-// metadataOf returns the metadata that applies to a stream. Its Version is NoStream if there is none.
-func metadataOf(ctx context.Context, storage Storage, stream string) (eventstore.StreamMetadata, error) {
-	switch s := storage.(type) {
-	case clientStorage:
-		m, err := s.Client.Metadata(ctx, stream, s.Calls)
-		if errors.Is(err, eventstore.ErrMetadata) {
-			return m, nil // the server ignores invalid metadata too
+// targetOf returns the location that takes a stream's metadata. Its storage is nil if there is none.
+func targetOf(ctx context.Context, to Storage, stream string) (location, error) {
+	_, found, err := locate(ctx, to, stream)
+	if err != nil || len(found) == 0 {
+		return location{}, err
+	}
+
+	// If a storage of the program reads from several places, we cannot tell to which of them it writes.
+	if _, isJoined := found[0].storage.(joined); !isJoined && len(found) > 1 {
+		return location{}, nil
+	}
+	return found[0], nil
+}
+
+// metadataOf returns the metadata of the first location that has any. Its Version is NoStream if there is none.
+func metadataOf(ctx context.Context, locations []location) (eventstore.StreamMetadata, error) {
+	for _, at := range locations {
+		server, isServer := at.storage.(clientStorage)
+		if !isServer {
+			continue
 		}
-		return m, err
-	case joined:
-		if m, err := metadataOf(ctx, s.to, stream); err != nil || m.Version != eventstore.NoStream {
+		if m, err := server.metadata(ctx, at.stream); err != nil || m.Version != eventstore.NoStream {
 			return m, err
 		}
-		return metadataOf(ctx, s.from, stream)
 	}
 	return eventstore.StreamMetadata{Version: eventstore.NoStream}, nil
+}
+
+// metadata returns the metadata that applies to a stream. Its Version is NoStream if there is none.
+func (s clientStorage) metadata(ctx context.Context, stream string) (eventstore.StreamMetadata, error) {
+	m, err := s.Client.Metadata(ctx, stream, s.Calls)
+	if errors.Is(err, eventstore.ErrMetadata) {
+		return m, nil // the server ignores invalid metadata too
+	}
+	return m, err
 }
 
 // addMetadata fills in the metadata settings that a stream lacks, using the values in old.
 func (s clientStorage) addMetadata(ctx context.Context, stream string, old eventstore.StreamMetadata) error {
 	for {
-		own, err := metadataOf(ctx, s, stream)
+		own, err := s.metadata(ctx, stream)
 		if err != nil {
 			return err
 		}

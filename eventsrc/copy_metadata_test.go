@@ -87,8 +87,10 @@ func TestMetadataOfTheNewStreamStays(t *testing.T) {
 
 func TestCopyStreamsAddsMetadataButDeletesNoEvents(t *testing.T) {
 	onTwoServers(t, 2, func(t *testing.T, to, from *eventstore.Client) {
+		setAccountMetadata(t, from, eventstore.StreamMetadata{})
 		require.NoError(t, copyAccounts(t, eventsrc.On(to), struct{ eventsrc.Lister }{eventsrc.On(from).(eventsrc.Lister)}))
 		requireAccountMetadata(t, to, eventstore.StreamMetadata{})
+		setAccountMetadata(t, from, closedAccount)
 		require.NoError(t, from.TruncateBefore(t.Context(), "account-7", 2))
 		require.NoError(t, copyAccounts(t, eventsrc.On(to), eventsrc.On(from)))
 		requireAccountMetadata(t, to, closedAccount)

@@ -22,6 +22,7 @@ import (
 // If both storages come from [On], a stream's metadata is copied before its events, so that it keeps its ACL and
 // retention settings. Values that the new stream already has are kept. Because other storages have no metadata, moving
 // a stream with an ACL, MaxAge or MaxCount to one of them fails with an error that matches [errors.ErrUnsupported].
+// A type that wraps the result of On counts as that result here, if its ReadPage passes on the context.
 //
 // Writing to a stream that was truncated in the old storage fails with [ErrTruncated]. Between two servers, it succeeds
 // once [CopyStreams] has copied the stream.
@@ -48,7 +49,7 @@ func (j joined) Append(
 // concurrently, because the event IDs and the expected version ensure that each event is stored only once.
 func (j joined) copy(ctx context.Context, stream string) error {
 	for first := true; ; first = false {
-		older, err := j.from.ReadPage(ctx, stream, 0, 1)
+		older, sources, err := locate(ctx, j.from, stream)
 		if err != nil {
 			return err
 		}
@@ -61,7 +62,7 @@ func (j joined) copy(ctx context.Context, stream string) error {
 		}
 		switch {
 		case older.Last < 0 && copied.Last < 0:
-			return j.copyMetadata(ctx, stream) // a stream without events can have an access list too
+			return copyMetadata(ctx, j.to, stream, sources) // a stream without events can have an access list too
 		case copied.Last >= older.Last:
 			return nil
 		}
@@ -74,7 +75,7 @@ func (j joined) copy(ctx context.Context, stream string) error {
 			return fmt.Errorf("%w: event %d is missing", ErrTruncated, copied.Last+1)
 		}
 		if first {
-			if err := j.copyMetadata(ctx, stream); err != nil {
+			if err := copyMetadata(ctx, j.to, stream, sources); err != nil {
 				return err
 			}
 		}
@@ -144,6 +145,10 @@ func findEvent(page eventstore.Page, number int64) *eventstore.Event {
 }
 
 func (j joined) ReadPage(ctx context.Context, stream string, from int64, count int) (eventstore.Page, error) {
+	if l := locatorOf(ctx); l != nil {
+		l.add(j, stream, count)
+	}
+
 	page, err := j.to.ReadPage(ctx, stream, from, count)
 	if err != nil {
 		return page, err
