@@ -48,12 +48,16 @@ type Config struct {
 
 	Logger  *slog.Logger   // from Workers.Logger
 	Workers *workers.Group // waits for the goroutines of the client
+
+	wrapped *wrappedGossip // set by NewDialer, unless Resolver itself has all the methods for a cluster
 }
 
-// HasGossip reports whether the resolver knows the members of a cluster.
+// HasGossip reports whether the resolver knows the members of a cluster, or has asked a *cluster.Gossip that it wraps.
 func (c *Config) HasGossip() bool {
-	_, hasGossip := c.Resolver.(memberResolver)
-	return hasGossip
+	if _, hasGossip := c.Resolver.(memberResolver); hasGossip {
+		return true
+	}
+	return c.wrapped != nil && c.wrapped.isFound.Load()
 }
 
 // Protocol returns the properties of the protocol that the nodes speak.

@@ -25,7 +25,7 @@ func (d *Dialer) dialThroughBridge(c *Conn, dial dialFunc, to string, config *tl
 			OwnClient:    true,
 			CallBuffer:   bridge.StreamingBuffer,
 			AppendBytes:  d.MaxInFlightBytes,
-			IsMember:     d.members != nil,
+			IsMember:     d.members() != nil,
 		}
 		if d.Token != nil {
 			cfg.Token = d.token

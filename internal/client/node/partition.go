@@ -33,7 +33,7 @@ type partitionDetector interface {
 // leaveIfPartitioned starts a search for another node if the connected one is cut off from its cluster. The caller must
 // cancel ctx when the client stops using the connection.
 func (d *Dialer) leaveIfPartitioned(ctx context.Context, c *Conn) {
-	gossip, canDetect := d.members.(partitionDetector)
+	gossip, canDetect := d.members().(partitionDetector)
 	if !canDetect || !gossip.IsCutOff(ctx, c.Addr()) {
 		return
 	}
@@ -56,7 +56,7 @@ func (d *Dialer) leaveIfPartitioned(ctx context.Context, c *Conn) {
 // Otherwise our subscriptions would silently stop getting events. It checks the cluster's member list, so it works even
 // if our user is not allowed to ask the node itself.
 func (d *Dialer) leaveIfDeposed(ctx context.Context, c *Conn) {
-	gossip, canDetect := d.members.(partitionDetector)
+	gossip, canDetect := d.members().(partitionDetector)
 	if !canDetect {
 		return
 	}
@@ -80,7 +80,8 @@ func isNodeOf(c *Conn, m cluster.Member) bool {
 // dropFormerLeader returns c, unless the cluster says that c's node is dead, or ctx is done. Then it closes c and
 // returns nil. A dead node cannot answer, so we may have reached a server of another cluster that now has its address.
 func (d *Dialer) dropFormerLeader(ctx context.Context, c *Conn) *Conn {
-	gossip, canDetect := d.members.(partitionDetector)
+	resolver := d.members()
+	gossip, canDetect := resolver.(partitionDetector)
 	if c == nil || !canDetect {
 		return c
 	}
@@ -91,7 +92,7 @@ func (d *Dialer) dropFormerLeader(ctx context.Context, c *Conn) *Conn {
 	isDead := slices.ContainsFunc(members, func(m cluster.Member) bool { return !m.Alive && isNodeOf(c, m) })
 	// Double-check by asking who leads. The list may come from an isolated node, which sees all others as dead.
 	if isDead {
-		leader, _ := d.members.Leader(ctx)
+		leader, _ := resolver.Leader(ctx)
 		isDead = leader != c.Addr()
 	}
 
