@@ -50,7 +50,7 @@ func TestABatchThatIsStoredInPart(t *testing.T) {
 		"Any, two appends":                  {keep: 3, results: "1 2 4", stored: "a b c d e"},
 		"Any, and another writer":           {keep: 1, others: "x", results: "1 3 5", stored: "a b x c d e"},
 		"Any, half of an append":            {keep: 2, results: "1 maybe 3", stored: "a b c e"},
-		"Any, and the client cannot read":   {unreadable: true, keep: 3, others: "x", results: "1 2 5", stored: "a b c d x e"},
+		"Any, and the client cannot read":   {unreadable: true, keep: 3, others: "x", results: "maybe maybe maybe", stored: "a b c d x"},
 		"exact, one append":                 {exact: true, keep: 1, results: "1 2 4", stored: "a b c d e"},
 		"exact, and another writer":         {exact: true, keep: 1, others: "x y z", results: "1 no no", stored: "a b x y z"},
 		"exact, half of an append and more": {exact: true, keep: 2, others: "x y", results: "1 maybe no", stored: "a b c x y"},

@@ -114,7 +114,7 @@ func TestAppendsKeepTheirOrderOverAReconnect(t *testing.T) {
 	}
 }
 
-// A user may append to a stream, but not read it. The server recognizes the repeated append.
+// A user may append to a stream, but not read it. The append is not repeated.
 func TestARepeatedAppendToAStreamThatTheUserCannotRead(t *testing.T) {
 	losingReplies(t, func(t *testing.T, srv *eventstoretest.Server, lose func(int32)) {
 		c := srv.Client(t)
@@ -128,7 +128,7 @@ func TestARepeatedAppendToAStreamThatTheUserCannotRead(t *testing.T) {
 		}
 		lose(1)
 		_, err = anonymous.Append(t.Context(), "s", eventstore.Any, []eventstore.EventData{{Type: "a"}})
-		require.NoError(t, err)
+		require.True(t, eventstore.MaybeApplied(err), err)
 		require.Equal(t, []string{"a"}, storedTypes(t, c, "s"))
 	})
 }
