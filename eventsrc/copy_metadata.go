@@ -71,8 +71,13 @@ func metadataOf(ctx context.Context, locations []location) (eventstore.StreamMet
 		if !isServer {
 			continue
 		}
-		if m, err := server.metadata(ctx, at.stream); err != nil || m.Version != eventstore.NoStream {
+
+		m, err := server.metadata(ctx, at.stream)
+		if err != nil {
 			return m, err
+		}
+		if m.Version != eventstore.NoStream {
+			return m, at.checkIsOnly(locations)
 		}
 	}
 	return eventstore.StreamMetadata{Version: eventstore.NoStream}, nil

@@ -2,6 +2,8 @@ package eventsrc
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"slices"
 	"strings"
 	"sync"
@@ -13,6 +15,18 @@ import (
 type location struct {
 	storage Storage
 	stream  string // the name that the storage was given, which a wrapper may have changed
+}
+
+// checkIsOnly returns errors.ErrUnsupported if one read has also reached another stream of the same storage. We cannot
+// tell then whose metadata applies, and that of the wrong stream could expose events or expire them.
+func (at location) checkIsOnly(all []location) error {
+	for _, other := range all {
+		if other.stream != at.stream && isSameStorage(other.storage, at.storage) {
+			return fmt.Errorf("%w: a wrapper of the storage reads both %q and %q, so it is unclear whose metadata to copy; "+
+				"use a wrapper that reads only the stream that it is asked for", errors.ErrUnsupported, at.stream, other.stream)
+		}
+	}
+	return nil
 }
 
 // locator collects the locations that one read reaches. It travels in the context, so that it gets through when the
