@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"log/slog"
-	"regexp"
 	"strings"
 	"sync"
 	"testing"
@@ -209,33 +208,4 @@ func TestAFanoutThatSubscribesAgainLogsWhy(t *testing.T) {
 		time.Sleep(time.Second)
 		require.Equal(t, 1, strings.Count(log.String(), "fan-out lost its subscription"))
 	})
-}
-
-func TestAListenerWarnsOfItsOwnCheckpoints(t *testing.T) {
-	notOf := func(stream string) func(eventstore.ResolvedEvent) bool {
-		return func(e eventstore.ResolvedEvent) bool { return e.Original().Stream != stream }
-	}
-	for name, row := range map[string]struct {
-		cfg      listener.Config
-		warnings int
-	}{
-		"no filter":           {listener.Config{}, 1},
-		"ExcludeSystemEvents": {listener.Config{Where: eventstore.ExcludeSystemEvents()}, 1},
-		"Parallel":            {listener.Config{Parallel: 2}, 1},
-		"a partition":         {listener.Config{Partitions: 1}, 1},
-		"another Pick":        {listener.Config{Pick: notOf("s")}, 1},
-		"the advised Pick":    {listener.Config{Pick: notOf("checkpoint-l")}, 0},
-		"a category":          {listener.Config{Where: eventstore.Category("order")}, 0},
-	} {
-		bubbleWithLog(t, func(t *testing.T, _ *eventstoretest.Server, c *eventstore.Client, log *locked.Text) {
-			cfg := row.cfg
-			cfg.Name = "l"
-			cfg.Stream = eventstore.AllStreams
-			cfg.Store = listener.StreamStore(c, "checkpoint-")
-			require.NoError(t, cfg.Store.Save(t.Context(), "l2", eventstore.Start))
-			require.NoError(t, runDuring(t, newOfKind(t, "plain", c, cfg, succeed), 10*time.Second))
-			warning := regexp.MustCompile(`gets its own checkpoints.* stream=checkpoint-l`)
-			require.Len(t, warning.FindAllString(log.String(), -1), row.warnings, name)
-		})
-	}
 }

@@ -6,6 +6,7 @@ import (
 	"sync"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/listener/internal/settings"
 	"github.com/goeventstore/eventstore/listener/internal/states"
 )
 
@@ -54,7 +55,7 @@ type Remover interface {
 // atomically with the checkpoint, and pass it to [ReportCheckpointID] in Load. It is empty if the listener does not
 // know it or the caller is not a listener, in which case you must remove the stored ID.
 //
-// All stores in this module do this. A store that wraps one of them only has to pass the context on.
+// All stores in this module do this. A store that wraps one of them keeps the ID if it passes the context on.
 func CheckpointID(ctx context.Context) string { return states.IDToSave(ctx) }
 
 // ReportCheckpointID passes the ID that was stored with a checkpoint to the listener. A [Store] calls it from Load,
@@ -76,6 +77,8 @@ type storedCheckpoint struct {
 }
 
 func (s *memoryStore) Load(ctx context.Context, name string) (eventstore.Checkpoint, error) {
+	settings.ReportTraits(ctx, settings.StoreTraits{Place: s, Name: name})
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	stored, ok := s.at[name]

@@ -4,6 +4,7 @@ import (
 	"fmt"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/app/ordering"
 )
 
 // Config configures a [Subscription]. Only Stream is required.
@@ -56,30 +57,15 @@ func (c *Config) isAll() bool {
 
 // validate checks all fields but the filter, which newFilterPlan checks.
 func (c *Config) validate() error {
-	_, isPosition := c.From.Position()
-	_, isNumber := c.From.Number()
-
 	switch {
 	case c.Stream == "":
 		return invalid("the stream name is empty")
-	case c.isAll() && isNumber:
-		return invalid("From must be a position for %s, got the event number %q", eventstore.AllStreams, c.From)
-	case !c.isAll() && isPosition:
-		return invalid("From must be an event number for a single stream, got the position %q", c.From)
-	case isNegative(c.From):
-		return invalid("From must not be negative, got %q", c.From)
 	case c.Buffer < 0:
 		return invalid("Buffer must be at least 1, got %d", c.Buffer)
 	case c.PageSize < 0 || c.PageSize > eventstore.MaxPageSize:
 		return invalid("PageSize must be between 1 and %d, got %d", eventstore.MaxPageSize, c.PageSize)
 	}
-	return nil
-}
-
-func isNegative(c eventstore.Checkpoint) bool {
-	number, _ := c.Number()
-	position, _ := c.Position()
-	return number < 0 || position.Commit < 0 || position.Prepare < 0
+	return ordering.Check(c.Stream, "From", c.From)
 }
 
 func invalid(format string, args ...any) error {

@@ -22,6 +22,7 @@ import (
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/app/checkpoints"
 	"github.com/goeventstore/eventstore/listener"
+	"github.com/goeventstore/eventstore/listener/internal/settings"
 )
 
 // Store is a [listener.TxStore] for *bbolt.Tx. Its bucket maps checkpoint names to checkpoints in text form, and holds
@@ -67,6 +68,8 @@ func New(db *bbolt.DB, bucket string) (*Store, error) {
 
 // Load returns the named checkpoint, or [listener.ErrNoCheckpoint].
 func (s *Store) Load(ctx context.Context, name string) (at eventstore.Checkpoint, err error) {
+	settings.ReportTraits(ctx, settings.StoreTraits{Place: checkpoints.PlaceOf(s), Name: name})
+
 	if err := ctx.Err(); err != nil {
 		return at, err
 	}

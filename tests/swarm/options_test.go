@@ -41,7 +41,8 @@ func onOrOff(o option) choice                          { return choice{options: 
 
 // excusedFields has the fields of listener.Config that no option sets, with the reason.
 var excusedFields = map[string]string{
-	"Logger": "it changes no delivery, and the client's logger writes the trace",
+	"NoLease": "it makes a store act like one without leases",
+	"Logger":  "it changes no delivery, and the client's logger writes the trace",
 }
 
 var (

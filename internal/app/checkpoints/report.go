@@ -32,7 +32,8 @@ const RemovedType = "$listener-removed"
 func (l *Listener) Waiting(from eventstore.Checkpoint) backlog.Query {
 	q := backlog.Query{Stream: l.Stream, From: from, Where: l.Filter.Where()}
 	if l.Stream == eventstore.AllStreams {
-		q.Keep = func(e *eventstore.Event) bool { return !IsBookkeeping(e) && e.Stream != l.Failures }
+		own := Own{Name: l.Name, Failures: l.Failures, StorePrefix: l.StorePrefix, IsUnfiltered: l.Filter == nil}
+		q.Keep = func(e *eventstore.Event) bool { return !own.Has(e) }
 	}
 	return q
 }

@@ -37,11 +37,7 @@ func (f *finder) unindexed(ctx context.Context, at eventstore.Checkpoint) (scan,
 		return s, err
 	}
 
-	// Apply only Config.Where, and skip the user's filter function, Config.Pick. That function expects events from the
-	// listener's index, but this search of the global log also finds unrelated events.
-	s.wants = func(e *eventstore.ResolvedEvent) (bool, error) {
-		return f.cfg.Filter.Match(e.Original()), nil
-	}
+	s.wants = func(e *eventstore.ResolvedEvent) (bool, error) { return f.cfg.WillOffer(e.Original()), nil }
 
 	last, err := f.lastIndexed(ctx)
 	switch {
@@ -92,12 +88,7 @@ func (f *finder) unlinked(ctx context.Context) (scan, error) {
 	}
 
 	s.wants = func(e *eventstore.ResolvedEvent) (bool, error) {
-		if e.Event == nil || !f.getsLink(e.Original()) {
-			return false, nil
-		}
-		// Skip the user's filter function, Config.Pick. It may use e.Link, the entry in the listener's stream that
-		// points to the event. The server has not written that entry yet.
-		return f.cfg.Filter == nil || f.cfg.Filter.Match(e.Event), nil
+		return e.Event != nil && f.getsLink(e.Original()) && f.cfg.WillOffer(e.Event), nil
 	}
 
 	opts := []eventstore.ReadOption{f.cfg.Call(), eventstore.RawLinks()}

@@ -84,7 +84,7 @@ func TestTheDescriptionOfAListener(t *testing.T) {
 	samples.Each(t, root, "ids", func(t *testing.T, folder string, _ []samples.Checkpoint) {
 		requireSameKeys(t, read(t, filepath.Join(folder, recordFile)))
 	})
-	requireSameKeys(t, `{"listener":{"name":"n","stream":"$all","from":"end","picks":true,
+	requireSameKeys(t, `{"listener":{"name":"n","stream":"$all","from":"end","picks":true,"storePrefix":"checkpoint-",
 		"filter":{"byType":true,"regexp":"^a","prefixes":["a"],"category":"a","categories":["a","b"]},"state":"paused","problem":"the handler fails",
 		"handled":"after C:5/P:5","furthest":"after C:7/P:7","advancedAt":"2026-01-02T03:04:05Z"}}`)
 	requireSameKeys(t, read(t, filepath.Join(root, "813cd9ca", "report", recordFile)))

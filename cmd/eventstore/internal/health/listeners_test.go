@@ -43,7 +43,7 @@ func TestWorkingListenersAreNoProblem(t *testing.T) {
 			{Name: "picks", Stream: "new", Pick: pickNone, SaveAfter: time.Hour},
 			{Name: "long filter", Stream: eventstore.AllStreams, Where: eventstore.StreamPrefix(long...)},
 			{Name: "all", Stream: eventstore.AllStreams, Where: eventstore.StreamPrefix("none")},
-			{Name: "no lease", Stream: "new", Store: struct{ listener.Store }{listener.StreamStore(s.Client, "other.")}},
+			{Name: "no lease", Stream: "new", Store: struct{ listener.Store }{listener.StreamStore(s.Client, "other.")}, NoLease: true},
 		} {
 			s.Listen(cfg, nil)
 			want[cfg.Name] = "ok"

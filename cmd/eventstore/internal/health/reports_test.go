@@ -96,7 +96,7 @@ func TestWorkingReportersAreNoProblem(t *testing.T) {
 			{Name: "picks", Stream: eventstore.AllStreams, Pick: pickNone, Store: listener.MemoryStore()},
 			{Name: "filter", Stream: eventstore.AllStreams, Where: eventstore.Category("none"), Store: listener.MemoryStore()},
 			{Name: "stream store", Stream: "new"},
-			{Name: "wrapped", Stream: "new", Store: wrapped},
+			{Name: "wrapped", Stream: "new", Store: wrapped, NoLease: true},
 		} {
 			cfg.Report = true
 			s.Listen(cfg, nil)
