@@ -3,6 +3,8 @@ package listener_test
 import (
 	"context"
 	"errors"
+	"maps"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -83,6 +85,93 @@ func TestFailedResetsDoNotReviveAnOverwrittenPartition(t *testing.T) {
 
 		require.NoError(t, listener.Reset(t.Context(), a, m.clear))
 		m.requireCaughtUp(a)
+	})
+}
+
+// stallingStore delays the first transaction for one checkpoint, which then goes through although its caller has left.
+type stallingStore struct {
+	listener.TxStore[*txData]
+	checkpoint       string
+	hasStalled       atomic.Bool
+	stalled, resumed chan struct{}
+}
+
+func (s *stallingStore) InTx(ctx context.Context, name string, do func(*txData, eventstore.Checkpoint) (eventstore.Checkpoint, error)) error {
+	if name == s.checkpoint && !s.hasStalled.Swap(true) {
+		close(s.stalled)
+		<-s.resumed
+		ctx = context.WithoutCancel(ctx)
+	}
+	return s.TxStore.InTx(ctx, name, do)
+}
+
+// startStalledSplit starts an instance without leases, and returns when its split is about to write a checkpoint.
+func (m *team) startStalledSplit(checkpoint string) (resume func()) {
+	store := &stallingStore{
+		TxStore: m.cfg.Store.(listener.TxStore[*txData]), checkpoint: checkpoint, stalled: make(chan struct{}), resumed: make(chan struct{}),
+	}
+	m.start("stalled", func(cfg *listener.Config) { cfg.Store = store })
+	<-store.stalled
+
+	return func() {
+		close(store.resumed)
+		time.Sleep(time.Second)
+	}
+}
+
+// requireNoRepeatAfterFailedResets lets resets fail. The team's handler fails the test if it gets an event twice.
+func (m *team) requireNoRepeatAfterFailedResets() {
+	m.t.Helper()
+	tool := m.instance("tool")
+	for range 3 {
+		require.ErrorContains(m.t, listener.Reset(m.t.Context(), tool, deleteWithTypo), "typo")
+		m.round()
+		time.Sleep(time.Minute)
+	}
+	require.ErrorContains(m.t, catchUpWithin(m.t, tool, time.Second), "call Reset again")
+
+	require.NoError(m.t, listener.Reset(m.t.Context(), tool, m.clear))
+	m.requireCaughtUp(tool)
+}
+
+// A failover undoes a reset, and the split that has followed it goes on only after two resets have failed.
+func TestASplitThatOutlastsAFailoverAppliesNothingTwice(t *testing.T) {
+	withTeam(t, "tx", func(t *testing.T, m *team) {
+		store := newTxStore()
+		m.cfg.Store = store
+		a, stopA := m.start("a")
+		m.round()
+		m.requireCaughtUp(a)
+		stopA()
+		replica := store.data
+		rows := maps.Clone(m.next)
+
+		require.NoError(t, listener.Reset(t.Context(), a, m.clear))
+		resume := m.startStalledSplit("l/partition-4")
+		store.locked(t, func() { store.data = replica })
+		m.next = rows
+		for range 2 {
+			require.ErrorContains(t, listener.Reset(t.Context(), a, deleteWithTypo), "typo")
+		}
+
+		resume()
+		m.requireNoRepeatAfterFailedResets()
+	})
+}
+
+// Two instances without leases split at once, and the loser writes its checkpoints after the winner has done some work.
+func TestASplitThatLosesARaceAppliesNothingTwice(t *testing.T) {
+	withTeam(t, "tx", func(_ *testing.T, m *team) {
+		m.cfg.Store = newTxStore()
+		resumeWinner := m.startStalledSplit("l/partition-1")
+		resumeLoser := m.startStalledSplit("l/partition-0")
+
+		resumeWinner()
+		m.round()
+		m.requireCaughtUp(m.instance("observer"))
+
+		resumeLoser()
+		m.requireNoRepeatAfterFailedResets()
 	})
 }
 

@@ -25,13 +25,11 @@ func (r *run) split(ctx context.Context) error {
 		return err
 	}
 
-	// Pick an epoch (a fencing token) higher than any that old partitions can have, in case some are still running.
-	// Adding one is not enough, because each partition increments its own epoch once, when it first starts.
 	epochs, err := r.storedEpochs(ctx)
 	if err != nil {
 		return err
 	}
-	epoch := slices.Max(epochs) + 2
+	epoch := nextEpoch(slices.Max(epochs))
 
 	// isUnsplit tests that nobody else has created the partitions, whose progress we would overwrite. If the store has
 	// no leases, another instance may be running this same code.
@@ -76,7 +74,19 @@ func (r *run) split(ctx context.Context) error {
 	return nil
 }
 
-// storedEpochs returns the generation number in each partition's stored checkpoint, or 0 if it has none.
+// nextEpoch returns the epoch (a fencing token) for new partitions. highest is that of the stored ones, or 0.
+//
+// It leaves a wide gap, because this split may lose a race, or go on after a failover. It then overwrites checkpoints
+// under an older layout, and only their epoch keeps them from being used. Each failed reset admits one more epoch.
+func nextEpoch(highest int) int {
+	const first, gap = 2, 1000
+	if highest == 0 {
+		return first
+	}
+	return highest + gap
+}
+
+// storedEpochs returns the epoch in each partition's stored checkpoint, or 0 if it has none.
 func (r *run) storedEpochs(ctx context.Context) ([]int, error) {
 	epochs := make([]int, r.cfg.Partitions)
 	for number := range epochs {
