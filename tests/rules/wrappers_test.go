@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"iter"
-	"log/slog"
 	"net"
 	"strings"
 	"testing"
@@ -32,6 +31,7 @@ func TestAWrapperLosesNothingSilently(t *testing.T) {
 		"the new storage is a Join":             wrapMetadata(wrapNothing, wrapInJoin),
 		"both storages rename their streams":    wrapRenamedMetadata,
 		"the old storage reads another stream":  wrapUnrelatedMetadata,
+		"the old storage reads a similar one":   wrapAmbiguousMetadata,
 		"a stream has only metadata":            wrapOnlyMetadata,
 		"a stream is truncated":                 wrapTruncated,
 		"a stream has several pages":            wrapPages,
@@ -101,11 +101,9 @@ func wrapInJoin(m wrapMode, s eventsrc.Storage) eventsrc.Storage {
 	return m.storage(eventsrc.Join(s, eventsrc.Memory()))
 }
 
-var wrapQuiet = eventstore.WithLogger(slog.New(slog.DiscardHandler))
-
 func wrapServer(t *testing.T) *eventstore.Client {
 	t.Helper()
-	return eventstoretest.Run(t, eventstoretest.InMemory()).Client(t, wrapQuiet)
+	return eventstoretest.Run(t, eventstoretest.InMemory()).Client(t, quiet)
 }
 
 func wrapEvents(n int) []eventstore.EventData {
@@ -137,7 +135,8 @@ func wrapRequireRules(t *testing.T, c *eventstore.Client, stream string) {
 	t.Helper()
 	m, err := c.Metadata(t.Context(), stream)
 	require.NoError(t, err)
-	require.Equal(t, wrapRules, eventstore.StreamMetadata{ACL: m.ACL, MaxCount: m.MaxCount, Custom: m.Custom})
+	copied := eventstore.StreamMetadata{ACL: m.ACL, MaxCount: m.MaxCount, Custom: m.Custom}
+	require.Equal(t, wrapRules, copied)
 }
 
 func wrapMetadata(older, newer func(wrapMode, eventsrc.Storage) eventsrc.Storage) func(*testing.T, wrapMode) {
@@ -179,11 +178,11 @@ func wrapRenamedMetadata(t *testing.T, m wrapMode) {
 // wrapGuarded is a storage that loads permissions from a server before each read.
 type wrapGuarded struct {
 	eventsrc.Storage
-	permissions eventsrc.Storage
+	permissions string // the stream
 }
 
 func (s wrapGuarded) ReadPage(ctx context.Context, stream string, from int64, count int) (eventstore.Page, error) {
-	if page, err := s.permissions.ReadPage(ctx, "permissions", 0, 100); err != nil {
+	if page, err := s.Storage.ReadPage(ctx, s.permissions, 0, 100); err != nil {
 		return page, err
 	}
 	return s.Storage.ReadPage(ctx, stream, from, count)
@@ -191,13 +190,22 @@ func (s wrapGuarded) ReadPage(ctx context.Context, stream string, from int64, co
 
 func wrapUnrelatedMetadata(t *testing.T, m wrapMode) {
 	to, from := wrapServer(t), eventsrc.On(wrapOldServer(t, "permissions", 1))
-	both := eventsrc.Join(eventsrc.On(to), wrapIf[eventsrc.Storage](m, from, wrapGuarded{from, from}))
+	both := eventsrc.Join(eventsrc.On(to), wrapIf[eventsrc.Storage](m, from, wrapGuarded{from, "permissions"}))
 
 	_, err := both.Append(t.Context(), "account-7", eventstore.NoStream, wrapEvents(1))
 	require.NoError(t, err)
 	metadata, err := to.Metadata(t.Context(), "account-7")
 	require.NoError(t, err)
 	require.Equal(t, eventstore.NoStream, metadata.Version)
+}
+
+func wrapAmbiguousMetadata(t *testing.T, m wrapMode) {
+	const permissions = "permissions_account-7"
+	to, from := wrapServer(t), eventsrc.On(wrapOldServer(t, permissions, 1))
+	both := eventsrc.Join(eventsrc.On(to), wrapIf[eventsrc.Storage](m, from, wrapGuarded{from, permissions}))
+
+	_, err := both.Append(t.Context(), "account-7", eventstore.NoStream, wrapEvents(1))
+	require.ErrorIs(t, err, wrapIf(m, nil, errors.ErrUnsupported))
 }
 
 // wrapErrors runs a sequence to its end, and returns its errors.
@@ -366,7 +374,7 @@ func wrapCluster(
 		Dial:       nodes.Dial,
 	})
 	require.NoError(t, err)
-	return nodes, nodes.Client(t, wrapQuiet, eventstore.WithPreference(prefer), eventstore.WithResolver(wrap(gossip)))
+	return nodes, nodes.Client(t, quiet, eventstore.WithPreference(prefer), eventstore.WithResolver(wrap(gossip)))
 }
 
 // A cluster before 23.10 can store half a request, so a client must not merge the appends of several callers.
@@ -417,7 +425,7 @@ func wrapHook(t *testing.T, m wrapMode) {
 	srv := eventstoretest.Run(t, eventstoretest.InMemory())
 	hook := wrapIf[eventstore.Hook](m, wrapOnConnect{}, struct{ eventstore.Hook }{wrapOnConnect{}})
 
-	c, err := eventstore.Connect(t.Context(), srv.URL(), wrapQuiet, eventstore.WithDialer(srv.Dial), eventstore.WithHooks(hook))
+	c, err := eventstore.Connect(t.Context(), srv.URL(), quiet, eventstore.WithDialer(srv.Dial), eventstore.WithHooks(hook))
 	require.ErrorIs(t, err, wrapIf(m, nil, eventstore.ErrArgument))
 	if err == nil {
 		require.NoError(t, c.Close())
