@@ -94,6 +94,10 @@ var signals = slices.Concat(endsOfRun, []error{
 
 // fromHandler returns a callback's error in the form that classify expects. Most errors keep their identity.
 func fromHandler(err error) error {
+	if err == nil {
+		return nil
+	}
+
 	if isAny(err, signals) {
 		err = foreignError{err}
 	}
@@ -114,7 +118,7 @@ func (e foreignError) Is(target error) bool {
 }
 
 func isAny(err error, targets []error) bool {
-	return err != nil && slices.ContainsFunc(targets, func(target error) bool { return errors.Is(err, target) })
+	return slices.ContainsFunc(targets, func(target error) bool { return errors.Is(err, target) })
 }
 
 // runsAgainAfter reports whether a run that has ended with err is followed by another one under the same lease.
