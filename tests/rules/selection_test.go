@@ -156,10 +156,8 @@ func TestSelectionWithoutAListener(t *testing.T) {
 			settings.From = eventstore.End
 			cfg := persistent.Config{Stream: eventstore.AllStreams, Group: "group", Where: in.where}
 			sub := must(persistent.CreateAndJoin(t.Context(), c, cfg, settings))
-			start(t, func(ctx context.Context) error {
-				defer func() { _ = sub.Close() }()
-				return sub.RunEvents(ctx, 1, got.handle)
-			})
+			t.Cleanup(func() { _ = sub.Close() })
+			start(t, func(ctx context.Context) error { return sub.RunEvents(ctx, 1, got.handle) })
 		})
 	}
 }
