@@ -138,6 +138,9 @@ type legState struct {
 
 type state struct {
 	inFlight bool
+	handled  bool
+	// done means that the checkpoint may pass the event. After enough failures it can still come again, because a
+	// failure does not count if the store fails right afterwards.
 	done     bool
 	failures int
 }
@@ -198,7 +201,10 @@ func (c *checker) checkEntry(e *entry) string {
 	case delivered:
 		return c.checkDelivery(f, p, e)
 	case finished:
-		return c.finishHandler(p, e, func(i int, s *state) { s.done, f.done[i], f.handled[i] = true, true, true })
+		return c.finishHandler(p, e, func(i int, s *state) {
+			s.handled, s.done = true, true
+			f.handled[i], f.done[i] = true, true
+		})
 	case failed:
 		return c.finishHandler(p, e, func(i int, s *state) {
 			s.failures++
@@ -307,7 +313,7 @@ func (c *checker) checkDelivery(f *nameState, p *legState, e *entry) string {
 		case st.inFlight:
 			return fmt.Sprintf("got %s again while its handler was still running", s.text)
 		case c.rules.Effects: // the event may come again, because the transaction may have been undone
-		case f.handled[i] && st.done, c.rules.Once && f.done[i]:
+		case st.handled, c.rules.Once && f.done[i]:
 			return fmt.Sprintf("got %s again, but has already handled it", s.text)
 		}
 		for j := max(p.first, c.exited); j < i && !c.rules.Effects; j++ {
