@@ -54,5 +54,6 @@ func (s *Settings) CheckStore() error {
 // Reports reports whether the listener writes reports. One with partitions in a StreamStore always does, because
 // monitors look at a single stream, and its checkpoints are spread over many.
 func (s *Settings) Reports() bool {
-	return s.Report || s.Partitions > 0 && s.StoreTraits().StreamPrefix != ""
+	isInManyStreams := s.Partitions > 0 && s.StoreTraits().StreamPrefix != ""
+	return s.Report || isInManyStreams
 }
