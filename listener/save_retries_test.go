@@ -144,7 +144,8 @@ func (s *lockedSaves) Save(ctx context.Context, name string, at eventstore.Check
 	return s.Store.Save(ctx, name, at)
 }
 
-// failingFor returns a handler that locks the store at its first call, and fails for event 3 during the next ten seconds.
+// failingFor returns a handler that locks the store at its first call, and fails for event 3 during the next ten
+// seconds.
 func (s *lockedSaves) failingFor(failure error, isHandled *atomic.Bool) listener.Handler {
 	var lockedAt time.Time
 	return func(_ context.Context, e eventstore.ResolvedEvent) error {

@@ -42,8 +42,8 @@ func TestInterruptEndsACommandWhoseOutputIsAFullPipe(t *testing.T) {
 	}
 }
 
-// stalledPipe is a pipe of Linux whose reader has stopped. It takes all of a write of up to 4 KiB or nothing, and as much of
-// a longer write as fits.
+// stalledPipe is a pipe of Linux whose reader has stopped. It takes all of a write of up to 4 KiB or nothing, and as
+// much of a longer write as fits.
 type stalledPipe struct {
 	text   locked.Text
 	room   int

@@ -112,7 +112,8 @@ func TestSelection(t *testing.T) {
 	}
 }
 
-// The consumers of a fan-out and the workers of a group have no records of their own, and apply Where as a listener does.
+// The consumers of a fan-out and the workers of a group have no records of their own. They apply Where as a listener
+// does.
 func TestSelectionWithoutAListener(t *testing.T) {
 	for _, in := range selections {
 		if in.where.IsZero() || in.streamStore {
