@@ -14,11 +14,13 @@ import (
 	"github.com/goeventstore/eventstore/subscription"
 )
 
-// Subscribe returns the revisions of an entity like [Service.History], and then waits for new ones. The entity does not
-// have to exist yet. To receive only new revisions, set from to the current revision plus 1.
+// Subscribe returns the revisions of an entity, and then waits for new ones. The entity does not have to exist yet. If
+// from is 0 or 1, it begins with the oldest revision that exists. To receive only new revisions, set from to the
+// current revision plus 1.
 //
 // If the connection to the event store is lost, the sequence resumes after the reconnect without missing a revision. It
-// only ever ends with an error, such as that of ctx, or UNAVAILABLE after [Service.Close].
+// only ever ends with an error, such as that of ctx, or UNAVAILABLE after [Service.Close]. With Config.KeepEvents it
+// passes removed revisions. Without, it ends there with OUT_OF_RANGE, which matches [subscription.ErrTruncated].
 func (s *Service) Subscribe(ctx context.Context, id string, from uint32) iter.Seq2[*chiefpb.Revision, error] {
 	return func(yield func(*chiefpb.Revision, error) bool) {
 		err := s.subscribe(ctx, subscriber{}, &chiefpb.SubscribeRequest{EntityId: id, FromRevision: &from}, func(r *chiefpb.SubscribeResponse) error {
@@ -68,9 +70,12 @@ func (s *Service) subscribe(ctx context.Context, who subscriber, r *chiefpb.Subs
 		return err
 	}
 
-	from := eventstore.End
-	if r.FromRevision != nil {
-		from = eventstore.At(max(int64(r.GetFromRevision())-1, 0))
+	from := eventstore.Start
+	switch {
+	case r.FromRevision == nil:
+		from = eventstore.End
+	case r.GetFromRevision() > 1:
+		from = eventstore.At(int64(r.GetFromRevision()) - 1)
 	}
 
 	cfg := subscription.Config{Stream: s.stream(r.GetEntityId()), From: from}

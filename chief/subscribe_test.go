@@ -208,6 +208,28 @@ func TestASubscriptionToADeletedEntity(t *testing.T) {
 	requireStatus(t, err, codes.NotFound, "deleted")
 }
 
+func TestASubscriptionToRemovedRevisions(t *testing.T) {
+	es := run(t).Client(t)
+	n := start(t, es, chief.Config{Subscriptions: true})
+	n.ok("7", "1 1 1 1")
+	require.NoError(t, es.TruncateBefore(t.Context(), "bank-7", 3))
+	first := func(n *node, from uint32) (uint32, error) {
+		stream, _ := n.subscribe(t.Context(), "7", &from)
+		r, err := stream.Recv()
+		return r.GetRevision().GetMeta().GetRevisionNumber(), err
+	}
+
+	_, err := first(n, 2)
+	requireStatus(t, err, codes.OutOfRange, "the revisions 2 to 3; subscribe from revision 4")
+
+	compacting := start(t, es, chief.Config{Subscriptions: true, KeepEvents: 10})
+	for from, n := range map[uint32]*node{0: n, 1: n, 2: compacting, 4: n} {
+		revision, err := first(n, from)
+		require.NoError(t, err, from)
+		require.EqualValues(t, 4, revision)
+	}
+}
+
 // Connections break between all three: the client of the service, two processes with the service, and EventStore. Each
 // subscriber continues where it was, with the other process. It gets each event once, and those of an entity in order.
 func TestSubscriptionsWithLostConnections(t *testing.T) {

@@ -164,3 +164,22 @@ func TestAFilteredListenerWithoutANameWarns(t *testing.T) {
 		require.Contains(t, log.String(), "has no Config.Name")
 	})
 }
+
+func TestALeaseDoesNotLetListenersShareTheDefaultName(t *testing.T) {
+	for _, owners := range [][2]string{{"", ""}, {"pod", "pod"}, {"pod-1", "pod-2"}} {
+		bubble(t, func(t *testing.T, _ *eventstoretest.Server, c *eventstore.Client) {
+			cfg := listener.Config{Stream: "s", Store: listener.StreamStore(c, "checkpoint-"), Owner: owners[0]}
+			stop := start(t, newOfKind(t, "plain", c, cfg, succeed))
+			time.Sleep(time.Second)
+
+			cfg.Owner = owners[1]
+			err := runFor(t, newOfKind(t, "plain", c, cfg, succeed), time.Second)
+			if owners[0] == owners[1] {
+				require.ErrorContains(t, err, "give each read model its own Config.Name")
+			} else {
+				require.NoError(t, err, "they are replicas")
+			}
+			require.NoError(t, stop())
+		})
+	}
+}

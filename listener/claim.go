@@ -10,7 +10,7 @@ import (
 	"github.com/goeventstore/eventstore/listener/internal/settings"
 )
 
-// claims has the checkpoints that the running listeners of this process use without a lease.
+// claims has the checkpoints that the running listeners of this process use.
 var claims = struct {
 	sync.Mutex
 	users map[checkpointKey][]*settings.Settings
@@ -32,8 +32,7 @@ type checkpointKey struct {
 //
 // Run claims the checkpoint in Config.Store, and each load claims the one in the store behind any wrappers.
 func claimCheckpoint(s *settings.Settings, place any, name string) error {
-	// With leases, only one listener works on the checkpoint at a time.
-	if s.HasLeases() || !reflect.ValueOf(place).Comparable() {
+	if !reflect.ValueOf(place).Comparable() {
 		return nil
 	}
 
@@ -41,18 +40,29 @@ func claimCheckpoint(s *settings.Settings, place any, name string) error {
 	defer claims.Unlock()
 
 	key := checkpointKey{place, name}
-	conflicts := func(other *settings.Settings) bool { return s.HasDefaultName || other.HasDefaultName }
+	conflicts := func(other *settings.Settings) bool {
+		isByAccident := s.HasDefaultName || other.HasDefaultName
+		return isByAccident && !areReplicas(s, other)
+	}
 	switch {
 	case slices.Contains(claims.keys[s], key):
 		return nil
 	case slices.ContainsFunc(claims.users[key], conflicts):
 		return fmt.Errorf("%w: another listener is running with the same checkpoint, because Name defaults to the stream; "+
-			"give each read model its own Config.Name", eventstore.ErrArgument)
+			"give each read model its own Config.Name, or set the same one if they are replicas", eventstore.ErrArgument)
 	}
 
 	claims.users[key] = append(claims.users[key], s)
 	claims.keys[s] = append(claims.keys[s], key)
 	return nil
+}
+
+// areReplicas reports whether two listeners with the same checkpoint are meant to take turns. A lease alone does not
+// show that: if they are two read models, the one that waits for it never gets an event.
+func areReplicas(a, b *settings.Settings) bool {
+	haveOwners := !a.HasDefaultOwner && !b.HasDefaultOwner && a.Owner != b.Owner
+	areApart := a.Client != b.Client || haveOwners
+	return a.HasLeases() && areApart
 }
 
 // releaseCheckpoints ends the claims of a listener.

@@ -36,7 +36,7 @@ type Store interface {
 	Load(ctx context.Context, name string) (eventstore.Checkpoint, error)
 	// Save replaces the checkpoint with any other, including Start, which is different from having none. It is as
 	// durable as the store once Save returns nil. A checkpoint that you save yourself has no ID, which is why a
-	// listener accepts it after [eventstore.ErrHistoryChanged].
+	// listener accepts it after [eventstore.ErrHistoryChanged], and with any filter.
 	Save(ctx context.Context, name string, at eventstore.Checkpoint) error
 }
 
@@ -48,12 +48,12 @@ type Remover interface {
 }
 
 // CheckpointID returns the ID that a [Store] should keep with a checkpoint, so that listeners can detect a restored
-// backup across restarts. Call it with the context passed to Save. In InTx, call it after do has returned; if do
-// left the checkpoint unchanged, keep the stored ID. Acquire, Renew and Release keep it too.
+// backup or a wider [Config.Where] across restarts. Call it with the context passed to Save. In InTx, call it after do
+// has returned; if do left the checkpoint unchanged, keep the stored ID. Acquire, Renew and Release keep it too.
 //
-// The ID identifies the history before the checkpoint, and is a single line of at most 255 ASCII characters. Store it
-// atomically with the checkpoint, and pass it to [ReportCheckpointID] in Load. It is empty if the listener does not
-// know it or the caller is not a listener, in which case you must remove the stored ID.
+// The ID identifies the history before the checkpoint and the filter, and is a single line of at most 255 ASCII
+// characters. Store it atomically with the checkpoint, and pass it to [ReportCheckpointID] in Load. It is empty if the
+// listener does not know it or the caller is not a listener, in which case you must remove the stored ID.
 //
 // All stores in this module do this. A store that wraps one of them keeps the ID if it passes the context on.
 func CheckpointID(ctx context.Context) string { return states.IDToSave(ctx) }

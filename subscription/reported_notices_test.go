@@ -4,9 +4,6 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
-
-	"github.com/goeventstore/eventstore"
-	"github.com/goeventstore/eventstore/internal/app/history"
 )
 
 func TestReportedNotices(t *testing.T) {
@@ -16,11 +13,6 @@ func TestReportedNotices(t *testing.T) {
 	event := (*reportedNotices).recordEvent
 	pastEnd := func(r *reportedNotices) bool { return r.recordPastEnd(true) }
 	notPastEnd := func(r *reportedNotices) bool { return r.recordPastEnd(false) }
-	changedAt := func(number int64) observation {
-		return func(r *reportedNotices) bool {
-			return r.recordChangedHistory(history.Fingerprint{At: eventstore.At(number)})
-		}
-	}
 
 	tests := []struct {
 		name         string
@@ -32,7 +24,6 @@ func TestReportedNotices(t *testing.T) {
 		{"in turns", []observation{deleted, noStream, deleted, noStream, event}, []bool{true, true, true, true, false}},
 		{"past the end", []observation{pastEnd, pastEnd, notPastEnd, pastEnd}, []bool{true, false, false, true}},
 		{"an event reaches the checkpoint", []observation{pastEnd, event, pastEnd}, []bool{true, false, true}},
-		{"changed history", []observation{changedAt(1), changedAt(1), changedAt(2)}, []bool{true, false, true}},
 	}
 	for _, tt := range tests {
 		var r reportedNotices

@@ -376,7 +376,7 @@ func TestCloseEndsTheBackoffAfterADrop(t *testing.T) {
 // openStrict opens a subscription as a listener does.
 func openStrict(t *testing.T, c *eventstore.Client, stream string) *subscription.Subscription {
 	t.Helper()
-	strict := []eventstore.CallOption{subopts.Strict(new(history.Verifier))}
+	strict := []eventstore.CallOption{subopts.Verifier(new(history.Verifier))}
 	s, err := subscription.Open(t.Context(), c, subscription.Config{Stream: stream, CallOptions: strict})
 	require.NoError(t, err)
 	return s

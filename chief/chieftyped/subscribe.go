@@ -29,7 +29,7 @@ type Revision[S proto.Message] struct {
 //
 // After UNAVAILABLE, as caused by a lost connection, Subscribe retries with backoff and resumes after the last
 // revision. It does the same while the service is too short of memory for the subscription. Any other error ends the
-// sequence, such as OUT_OF_RANGE if a restore has replaced that revision.
+// sequence, such as OUT_OF_RANGE if a restore has replaced that revision, or a later one was removed.
 //
 // Unless the service sets chief.Config.Subscriptions, the code is UNIMPLEMENTED. Chief of State does not support this
 // method.
@@ -47,6 +47,7 @@ func (c *Client[S]) Subscribe(ctx context.Context, id string, from uint32, opts 
 		// means that the server has lost events, for example by being restored from a backup.
 		var last *chiefpb.Revision
 		err := backoff.Retry(func() error {
+			isRepeating := last != nil
 			stream, err := chiefpb.NewSubscriptionServiceClient(c.conn).Subscribe(ctx, &chiefpb.SubscribeRequest{EntityId: id, FromRevision: &from}, opts...)
 			for err == nil {
 				var r *chiefpb.SubscribeResponse
@@ -55,7 +56,11 @@ func (c *Client[S]) Subscribe(ctx context.Context, id string, from uint32, opts 
 				}
 
 				next := Revision[S]{Event: r.GetRevision().GetEvent(), Meta: r.GetRevision().GetMeta()}
-				if r.GetRevision() == nil || proto.Equal(r.GetRevision(), last) {
+				if r.GetRevision() == nil {
+					continue
+				}
+				isRepeating = false
+				if proto.Equal(r.GetRevision(), last) {
 					continue
 				}
 				if last != nil && next.Meta.GetRevisionNumber() == from {
@@ -71,9 +76,15 @@ func (c *Client[S]) Subscribe(ctx context.Context, id string, from uint32, opts 
 				}
 			}
 
+			s := status.Convert(err)
+			if isRepeating && s.Code() == codes.OutOfRange { // last was removed, which is no loss, so ask only for later ones
+				last = nil
+				from++
+				return err
+			}
+
 			// Retry RESOURCE_EXHAUSTED only if it has details, which means that the service is short of memory. Without
 			// details, gRPC itself has rejected an oversized message, and would do so again.
-			s := status.Convert(err)
 			isShortOfMemory := s.Code() == codes.ResourceExhausted && len(s.Details()) > 0
 			if s.Code() == codes.Unavailable || isShortOfMemory {
 				return err

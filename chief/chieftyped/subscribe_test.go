@@ -16,6 +16,7 @@ import (
 	"github.com/goeventstore/eventstore/chief"
 	"github.com/goeventstore/eventstore/chief/chieftest"
 	"github.com/goeventstore/eventstore/chief/chieftyped"
+	"github.com/goeventstore/eventstore/eventstoretest"
 )
 
 // unstable is a connection whose streams end after a number of messages. Each second call fails at once, because
@@ -111,6 +112,29 @@ func TestSubscribeEndsAfterARestore(t *testing.T) {
 			require.Equal(t, codes.OutOfRange, status.Code(err), err)
 		} else {
 			require.EqualValues(t, 1, r.State.GetValue())
+		}
+	}
+}
+
+// The client asks for its last revision again, which it does not need.
+func TestSubscribeResumesAfterItsLastRevisionWasRemoved(t *testing.T) {
+	for firstKept, want := range map[int64]codes.Code{3: codes.OK, 4: codes.OutOfRange} {
+		client := eventstoretest.Run(t).Client(t)
+		conn := &unstable{ClientConn: chieftest.RunOn(t, client, chief.Config{Writer: counter, Subscriptions: true})}
+		numbers := chieftyped.NewClient[*wrapperspb.Int64Value](conn)
+		for range 5 {
+			_, _, err := numbers.ProcessCommand(t.Context(), "7", wrapperspb.Int64(2))
+			require.NoError(t, err)
+		}
+
+		for r, err := range numbers.Subscribe(t.Context(), "7", 1) {
+			if r.Meta.GetRevisionNumber() == 3 { // the connection is lost after this one
+				require.NoError(t, client.TruncateBefore(t.Context(), "test-7", firstKept))
+			}
+			if err != nil || r.Meta.GetRevisionNumber() > 3 {
+				require.Equal(t, want, status.Code(err), err)
+				break
+			}
 		}
 	}
 }

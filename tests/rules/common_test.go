@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"net"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -110,6 +111,31 @@ func (d *database) InTx(ctx context.Context, name string, do func(int, eventstor
 	}
 	return d.Save(ctx, name, at)
 }
+
+// link connects one client to a server, and can keep it away.
+type link struct {
+	srv    *eventstoretest.Server
+	isDown atomic.Bool
+}
+
+func newLink(srv *eventstoretest.Server) *link { return &link{srv: srv} }
+
+func (l *link) client(t *testing.T) *eventstore.Client {
+	return l.srv.Client(t, quiet, eventstore.WithDialer(func(ctx context.Context, network, address string) (net.Conn, error) {
+		if l.isDown.Load() {
+			return nil, errors.New("no route")
+		}
+		return l.srv.Dial(ctx, network, address)
+	}))
+}
+
+// cut ends all connections, of which the others come back at once.
+func (l *link) cut() {
+	l.isDown.Store(true)
+	l.srv.Cut()
+}
+
+func (l *link) restore() { l.isDown.Store(false) }
 
 // start calls run in the background. stop ends it, and returns its error.
 func start(t *testing.T, run func(context.Context) error) (stop func() error) {

@@ -68,11 +68,15 @@ func newTx(c *eventstore.Client, cfg listener.Config, db *database, h listener.H
 
 // newFeed returns a feed whose source calls h.
 func newFeed(c *eventstore.Client, cfg listener.Config, to *index, h listener.Handler) *feed.Feed {
+	return newGeneration(c, 1, cfg, to, h)
+}
+
+func newGeneration(c *eventstore.Client, number int, cfg listener.Config, to *index, h listener.Handler) *feed.Feed {
 	cfg.Name = strings.TrimSuffix(cfg.Name, "/1")
 	source := func(ctx context.Context, batch []eventstore.ResolvedEvent) ([]eventstore.ResolvedEvent, error) {
 		return batch, each(h)(ctx, batch)
 	}
-	return must(feed.New(c, feed.Config{Listener: cfg}, source, to))
+	return must(feed.New(c, feed.Config{Listener: cfg, Generation: number}, source, to))
 }
 
 // withStore returns cfg with db as its store, unless it has one.

@@ -213,7 +213,7 @@ func removing(remove func(ctx context.Context, c *es.Client, stream string, end 
 			if p.lengths[stream] == 0 {
 				return nil
 			}
-			p.oracle.recordRemoved(stream)
+			p.oracle.recordRemoved(stream, p.slowestCheckpoint(ctx))
 			return remove(context.WithoutCancel(ctx), p.writer, stream, p.lengths[stream])
 		})
 	}

@@ -21,8 +21,11 @@ type event struct {
 
 	// These excuse a missing row. See docs/how-to/read-models.md, "Delivery guarantees".
 	isEarly   bool // it may precede From, because no CatchUp had returned when it was written
-	isRemoved bool // the server may withhold it
+	isExcused bool // it is removed, and the listener may pass it; see removals_test.go
 	maySkip   bool // the handler has failed on it under a policy that then goes on, so it can need a replay
+
+	isRemoved bool // the server may withhold it
+	wasPassed bool // the stored checkpoint was after it when it was removed
 
 	storedAt   time.Time // zero until its append has returned
 	isApplied  bool      // its row exists
@@ -33,10 +36,16 @@ type event struct {
 func (e *event) String() string { return fmt.Sprintf("%d@%s", e.number, e.stream) }
 
 // needsRow reports whether the event must have a row in the end.
-func (e *event) needsRow() bool { return e.isWanted && !e.isEarly && !e.isRemoved }
+func (e *event) needsRow() bool {
+	cannotBeReplayed := e.isRemoved && e.maySkip
+	return e.isWanted && !e.isEarly && !e.isExcused && !cannotBeReplayed
+}
 
 // isDue reports whether it must have one as soon as the listener has passed it.
 func (e *event) isDue() bool { return e.needsRow() && !e.maySkip }
+
+// isDueAndKept reports whether it is due, and can still be read.
+func (e *event) isDueAndKept() bool { return e.isDue() && !e.isRemoved }
 
 // oracle knows each event and its row. It is safe for concurrent use.
 type oracle struct {
@@ -48,6 +57,7 @@ type oracle struct {
 	mu                     sync.Mutex // guards the fields below, and those of the events
 	events                 []*event
 	lastOfKey              map[string]*event
+	allowsTruncated        bool      // new processes have AllowTruncated
 	hasStart               bool      // the listener has chosen where End is
 	staleSince, staleUntil time.Time // in between, a node may lack events
 
@@ -115,19 +125,6 @@ func (o *oracle) recordFailure(e *event) {
 	e.maySkip = givesUp(o.plan)
 }
 
-// recordRemoved excuses the present events of a stream. But $all keeps them until a scavenge, unless the listener has
-// set them aside and reads them again from their stream.
-func (o *oracle) recordRemoved(stream string) {
-	if o.source.stream == es.AllStreams && !o.has("scavenge", "hold", "skip", "park") {
-		return
-	}
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	for _, e := range o.events {
-		e.isRemoved = e.isRemoved || e.stream == stream
-	}
-}
-
 // allowStaleNodes says for how long from now a node may lack events.
 func (o *oracle) allowStaleNodes(d time.Duration) {
 	o.mu.Lock()
@@ -147,7 +144,7 @@ func (o *oracle) commit(t *tx) (undo func()) {
 		before[e] = e.isApplied
 	}
 	if t.deleted == allRows {
-		o.losses.Add(1)
+		o.recordLoss()
 	}
 	if t.deleted != "" {
 		for _, e := range o.events {

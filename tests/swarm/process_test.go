@@ -74,7 +74,7 @@ func (w *world) newProcess(pod string, life int) *process {
 	p := &process{world: w, pod: pod, name: fmt.Sprint(pod, ".", life)}
 	p.knownLosses.Store(w.oracle.losses.Load())
 	p.life, p.exit = context.WithCancel(context.Background())
-	p.cfg = listener.Config{Name: "model", Stream: w.source.stream, Where: w.source.where}
+	p.cfg = listener.Config{Name: "model", Stream: w.source.stream, Where: w.source.where, AllowTruncated: w.oracle.hasAcceptedGaps()}
 	p.connect()
 	for _, name := range w.options {
 		o := optionNamed[name]

@@ -10,6 +10,7 @@ import (
 
 	es "github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/listener"
+	"github.com/goeventstore/eventstore/subscription"
 )
 
 // This file calls the methods of a listener, and checks what their doc comments promise.
@@ -19,6 +20,8 @@ func (p *process) mayEndWith(err error) bool {
 	switch {
 	case errors.Is(err, es.ErrHistoryChanged): // no run restores a server
 		return false
+	case errors.Is(err, subscription.ErrTruncated):
+		return !p.cfg.AllowTruncated && p.oracle.acceptGap(err)
 	case p.life.Err() != nil, p.wasStopped.Load(): // the last save can fail
 		return true
 	case errors.As(err, new(*listener.HandlerError)):
@@ -57,6 +60,8 @@ func (p *process) confirmAll(method string, call func() error) error {
 	switch {
 	case isBeyondEnd, errors.Is(err, es.ErrHistoryChanged):
 		p.trace.fail("false alarm: %s gets %v", p.name, err)
+	case err == nil && method == "Check": // it cannot know how old a removed event is
+		p.oracle.confirm(method, p, known, events, (*event).isDueAndKept)
 	case err == nil:
 		p.oracle.confirm(method, p, known, events, (*event).isDue)
 	}
@@ -107,7 +112,7 @@ func (p *process) patch(ctx context.Context, cfg listener.PatchConfig) error {
 	if err != nil || !p.has("tx") || p.has("noLeases") || known != p.oracle.losses.Load() {
 		return err
 	}
-	for _, e := range p.oracle.where((*event).isDue) {
+	for _, e := range p.oracle.where((*event).isDueAndKept) {
 		_, isMissing := missing.Load(e)
 		if isMissing {
 			p.trace.fail("short patch: %s does not get %v", p.name, e)

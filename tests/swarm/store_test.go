@@ -91,7 +91,9 @@ func (db *database) loseCommits(count int) {
 	db.mu.Lock()
 	defer db.mu.Unlock()
 	db.failovers++
-	db.oracle.losses.Add(1)
+	db.oracle.mu.Lock()
+	db.oracle.recordLoss()
+	db.oracle.mu.Unlock()
 	for range min(count, len(db.undo)) {
 		last := len(db.undo) - 1
 		db.undo[last]()

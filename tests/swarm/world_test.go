@@ -80,7 +80,7 @@ func newWorld(t *testing.T, p plan) *world {
 			o.world(w)
 		}
 	}
-	w.oracle = &oracle{plan: p, source: w.source, trace: w.trace, lastOfKey: map[string]*event{}}
+	w.oracle = &oracle{plan: p, source: w.source, trace: w.trace, lastOfKey: map[string]*event{}, allowsTruncated: p.has("AllowTruncated")}
 	w.db = newDatabase(w.oracle)
 	w.startServers(t)
 	return w

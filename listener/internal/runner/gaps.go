@@ -2,44 +2,64 @@ package runner
 
 import (
 	"context"
-	"log/slog"
+	"errors"
+	"fmt"
 
 	"github.com/goeventstore/eventstore"
-	"github.com/goeventstore/eventstore/internal/base/throttle"
+	"github.com/goeventstore/eventstore/internal/app/history"
+	"github.com/goeventstore/eventstore/internal/app/ordering"
+	"github.com/goeventstore/eventstore/internal/app/subopts"
+	"github.com/goeventstore/eventstore/listener/internal/errkind"
 	"github.com/goeventstore/eventstore/listener/internal/settings"
+	"github.com/goeventstore/eventstore/listener/internal/states"
 )
 
-// gaps warns if the server has deleted events before the listener could read them. It detects that as a jump in the
-// event numbers, so it works only for a single, unfiltered stream. The check is here rather than in the subscription,
-// whose other users often start at a deleted event on purpose.
-type gaps struct {
-	cfg      *settings.Settings
-	next     int64             // is the event number that we expect next; if it is 0, any number is accepted
-	reminder throttle.Reminder // limits warnings: on a size-capped stream, a slow reader loses events constantly
+// This file decides what it means for a listener that its subscription has ended at removed events.
+
+// gapError is the error of our own subscription at removed events. A handler's error can wrap a gap too.
+type gapError struct{ *history.Gap }
+
+// confirmGap returns the error with which a run ends whose loop has returned err. A gap ends the listener only if it
+// follows the stored checkpoint, because another instance may have handled those events while we were cut off.
+func (r *run) confirmGap(ctx context.Context, store settings.Store, err error) error {
+	var gap gapError
+	if !errors.As(err, &gap) {
+		return err
+	}
+
+	var own states.Own
+	err = r.untilStoreWorks(ctx, r.deliveryCtx, func() (err error) {
+		err = r.save(r.deliveryCtx)
+		if err != nil {
+			return err
+		}
+		own, err = r.loadOwn(r.deliveryCtx, store)
+		if err != nil {
+			return errkind.FromStore(err)
+		}
+		return nil
+	})
+
+	switch {
+	case r.deliveryCtx.Err() != nil:
+		return r.deliveryCtx.Err()
+	case err != nil:
+		return err
+	case history.GapBefore(own.At.Checkpoint, gap.Last+1) == nil:
+		return fmt.Errorf("%w: it is %q now", errkind.ErrCheckpointMoved, own.At.Checkpoint)
+	}
+	return errkind.Truncated(gap.Gap)
 }
 
-// check logs a warning if events are missing just before e. It must be called with each event of the subscription.
-func (g *gaps) check(ctx context.Context, e *eventstore.ResolvedEvent) {
-	if e.All || g.cfg.Filter != nil || g.cfg.IsPartition() {
-		return
-	}
-	record := e.Original()
-	if record.Type == "$streamDeleted" { // skip a deleted stream's tombstone: its huge number would look like a gap
-		return
-	}
-
-	expected := g.next
-	g.next = record.Number + 1
-	if expected == 0 || record.Number <= expected {
-		return
+// passesUpTo returns the option that lets the subscription pass the removed events that are no sign of a loss.
+//
+// A checkpoint whose ID names no filter can lie before events that Where had excluded, even after a clean stop. So any
+// event that exists by now may be one of those.
+func (r *run) passesUpTo(own *states.Own) (eventstore.CallOption, error) {
+	if !own.LacksWhere || r.cfg.Filter == nil || !r.cfg.EndsAtGaps() {
+		return subopts.PassBefore(0), nil
 	}
 
-	isDue, _ := g.reminder.Due()
-	g.reminder.Over()
-	if isDue {
-		g.cfg.Logger.WarnContext(ctx, "a listener has missed events that $maxAge, $maxCount, a truncation or a delete has removed",
-			slog.String("listener", g.cfg.Name), slog.String("stream", g.cfg.Stream),
-			slog.Int64("first", expected), slog.Int64("last", record.Number-1),
-			slog.String("advice", "correct the read model, and keep events for longer than the listener can lag"))
-	}
+	end, err := r.cfg.History(r.cfg.Stream).End(r.deliveryCtx, own.At.Checkpoint)
+	return subopts.PassBefore(ordering.NextNumber(end)), err
 }

@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/goeventstore/eventstore/internal/app/checkpoints"
+	"github.com/goeventstore/eventstore/internal/app/filters"
 	"github.com/goeventstore/eventstore/listener/internal/errkind"
 	"github.com/goeventstore/eventstore/listener/internal/held"
 	"github.com/goeventstore/eventstore/listener/internal/settings"
@@ -18,8 +19,8 @@ import (
 //
 // It first copies the listener's checkpoint to each partition, and then marks the listener as partitioned in the store.
 // That last write is the commit point. Before it only the unpartitioned listener can run, and after it only the
-// partitions can.
-func (r *run) split(ctx context.Context) error {
+// partitions can. The position stays the same, and so does the filter with which it was reached.
+func (r *run) split(ctx context.Context, where filters.Digest) error {
 	err := r.heldQueue.probe(ctx)
 	if err != nil {
 		return err
@@ -40,13 +41,13 @@ func (r *run) split(ctx context.Context) error {
 	}
 	// Fail if another instance has already created the partitions. Keep this check after the choice of our epoch.
 	// Otherwise we could pick a higher epoch than a concurrent instance, which would let us overwrite its partitions.
-	err = r.sink.replace(ctx, states.Entry{State: unsplit, Fingerprint: r.point.Fingerprint}, isUnsplit)
+	err = r.sink.replace(ctx, states.Entry{State: unsplit, Fingerprint: r.point.Fingerprint, Where: where}, isUnsplit)
 	if err != nil {
 		return err
 	}
 
 	for number := range r.cfg.Partitions {
-		err = r.createPartition(ctx, number, epoch)
+		err = r.createPartition(ctx, number, epoch, where)
 		if err != nil {
 			return err
 		}
@@ -64,7 +65,7 @@ func (r *run) split(ctx context.Context) error {
 
 	layout := checkpoints.Layout{Partitions: r.cfg.Partitions, First: epoch, Last: epoch + 1}
 	split := checkpoints.State{At: unsplit.At, Layout: layout, Key: r.cfg.KeyKind()}
-	err = r.sink.replace(ctx, states.Entry{State: split, Fingerprint: r.point.Fingerprint}, isUnsplit)
+	err = r.sink.replace(ctx, states.Entry{State: split, Fingerprint: r.point.Fingerprint, Where: where}, isUnsplit)
 	if err != nil {
 		return err
 	}
@@ -100,7 +101,7 @@ func (r *run) storedEpochs(ctx context.Context) ([]int, error) {
 }
 
 // createPartition stores a partition's first checkpoint, so that it starts where the unpartitioned listener stopped.
-func (r *run) createPartition(ctx context.Context, number, epoch int) error {
+func (r *run) createPartition(ctx context.Context, number, epoch int, where filters.Digest) error {
 	part := r.cfg.ForPartition(number)
 	ref, err := held.NewLog(part).Inherit(ctx, r.heldQueue.set.Load())
 	if err != nil {
@@ -111,7 +112,8 @@ func (r *run) createPartition(ctx context.Context, number, epoch int) error {
 	if err != nil {
 		return err
 	}
-	first := states.Entry{State: checkpoints.State{At: r.point.Checkpoint, Held: ref, Epoch: epoch}, Fingerprint: r.point.Fingerprint}
+	state := checkpoints.State{At: r.point.Checkpoint, Held: ref, Epoch: epoch}
+	first := states.Entry{State: state, Fingerprint: r.point.Fingerprint, Where: where}
 	return to.replace(ctx, first, func(stored checkpoints.State) bool { return stored.Epoch < epoch })
 }
 
@@ -122,7 +124,9 @@ func (r *Runner) raiseEpoch(ctx context.Context, store settings.Store, to sink, 
 	// first. So it cannot undo this partition's creation without also undoing the increment, which stops our commits.
 	created := checkpoints.State{At: own.At.Checkpoint, Held: own.Held, Epoch: own.Epoch}
 	isUnchanged := func(stored checkpoints.State) bool { return stored == created }
-	err := to.replace(ctx, own.Expected().Next(own.At, own.Held), isUnchanged)
+	raised := own.Expected().Next(own.At, own.Held)
+	raised.Where = own.StoredWhere
+	err := to.replace(ctx, raised, isUnchanged)
 	if err != nil {
 		return states.Own{}, err
 	}

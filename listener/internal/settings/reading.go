@@ -3,10 +3,13 @@ package settings
 import (
 	"context"
 	"errors"
+	"strings"
+	"time"
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/app/filters"
 	"github.com/goeventstore/eventstore/internal/app/history"
+	"github.com/goeventstore/eventstore/listener/internal/timing"
 )
 
 // Index returns the index that the listener follows. Its name is empty if there is none.
@@ -47,4 +50,19 @@ func (s *Settings) EndOf(ctx context.Context, stream string) (eventstore.Checkpo
 // History returns the named stream in the form that package history needs to check a checkpoint against it.
 func (s *Settings) History(stream string) history.Stream {
 	return history.Stream{Client: s.Client, Name: stream, Options: s.CallOptions}
+}
+
+// EndsAtGaps reports whether the listener ends if the server removes events that its checkpoint has not passed.
+func (s *Settings) EndsAtGaps() bool { return !s.AllowTruncated && s.Stream != eventstore.AllStreams }
+
+// MayBeOvertaken reports whether such a removal is to be expected, which it is not in the server's own streams. After a
+// restart, the listener cannot tell whether it had left the removed events out.
+func (s *Settings) MayBeOvertaken() bool { return s.EndsAtGaps() && !strings.HasPrefix(s.Stream, "$") }
+
+// PassAfter returns for how long the saved checkpoint may stay before events that the listener has left out.
+func (s *Settings) PassAfter() time.Duration {
+	if s.MayBeOvertaken() {
+		return s.SaveAfter
+	}
+	return max(s.SaveAfter, timing.PassOthers)
 }
