@@ -39,7 +39,7 @@ func TestACancelDuringAKeyLookup(t *testing.T) {
 			keys := typed.StreamKeys(eventstoretest.Run(t, eventstoretest.InMemory()).Client(t), "person")
 			sealed := sealedWith(t, keys)
 			endless := func(yield func(eventstore.ResolvedEvent, error) bool) {
-				for yield(sealed, nil) { //nolint:revive // the condition does the work
+				for yield(sealed, nil) {
 				}
 			}
 
@@ -51,7 +51,7 @@ func TestACancelDuringAKeyLookup(t *testing.T) {
 			for e, err := range typed.Events(customerEvents.Personal(slowKeys{keys}).WithContext(ctx), endless) {
 				last = err
 				if err == nil {
-					names = append(names, any(e.Value).(registered).Name)
+					names = append(names, e.Value.(registered).Name)
 				}
 			}
 			require.Equal(t, tt.names, names)

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"iter"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -293,7 +294,12 @@ func TestAReaderFromTheEndOfAnEmptiedStream(t *testing.T) {
 					sub := must(subscription.Open(t.Context(), reader, cfg))
 					defer func() { _ = sub.Close() }()
 
-					time.AfterFunc(time.Minute, func() { add(t, admin, capped, 1) })
+					var writer sync.WaitGroup
+					defer writer.Wait()
+					writer.Go(func() {
+						time.Sleep(time.Minute)
+						add(t, admin, capped, 1)
+					})
 					require.EqualValues(t, 6, must(sub.Recv(t.Context())).Event.Number)
 				}, eventstoretest.WithServer(server.Config{Dialect: dialect}))
 			}
