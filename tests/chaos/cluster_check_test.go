@@ -23,6 +23,7 @@ type clusterHistory struct {
 	followed map[string][]delivered
 	listened map[string][]delivered
 	beyond   map[string][]delivered     // a listener found its checkpoint past the end or in another history, after this event
+	ended    map[string][]delivered     // a subscription found itself in another history, after this event
 	handled  map[string]map[string]bool // the labels that the group of each stream has delivered
 
 	// Events that were rolled back. An embedded cluster reports them. For a real cluster, findLostAppends works them
@@ -37,6 +38,7 @@ func newClusterHistory() *clusterHistory {
 	return &clusterHistory{
 		ids: map[uuid.UUID]string{}, final: map[string][]string{}, followed: map[string][]delivered{}, listened: map[string][]delivered{},
 		beyond: map[string][]delivered{}, handled: map[string]map[string]bool{}, rolledBack: map[string]bool{}, gone: map[string]bool{},
+		ended: map[string][]delivered{},
 	}
 }
 
@@ -275,11 +277,19 @@ func (h *clusterHistory) checkAllDeliveries() (wrong []string) {
 		if problem := h.checkDeliveries(stream, h.listened[stream], true); problem != "" {
 			wrong = append(wrong, "listener of "+problem)
 		}
-		for _, at := range h.beyond[stream] {
-			// An append that was repeated with the same ids may have stored the event again.
-			if !slices.ContainsFunc(h.listened[stream], func(e delivered) bool {
+		// An append that was repeated with the same ids may have stored the event again.
+		wasRolledBack := func(got []delivered, at delivered) bool {
+			return slices.ContainsFunc(got, func(e delivered) bool {
 				return e.number == at.number && e.tick < at.tick && (h.mayHaveExisted(stream, e.number, e.label, e.tick, at.tick) || h.lost != nil && h.lost.minority(e.tick, at.tick))
-			}) {
+			})
+		}
+		for _, at := range h.ended[stream] {
+			if !wasRolledBack(h.followed[stream], at) {
+				wrong = append(wrong, fmt.Sprintf("subscription to %s: it ended after event %d, which was not rolled back", stream, at.number))
+			}
+		}
+		for _, at := range h.beyond[stream] {
+			if !wasRolledBack(h.listened[stream], at) {
 				wrong = append(wrong, fmt.Sprintf("listener of %s: its checkpoint was past the end at event %d, which was not rolled back", stream, at.number))
 			}
 		}

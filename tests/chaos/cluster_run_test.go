@@ -250,24 +250,35 @@ func (h *clusterHistory) checkNode(ctx context.Context, s target, id int, stream
 	return nil
 }
 
-// follow records the events that a subscription delivers.
+// follow records the events that a subscription delivers. If its history has changed, the next one goes on after it.
 func (h *clusterHistory) follow(ctx context.Context, t *testing.T, c *eventstore.Client, stream string) {
-	sub, err := subscription.Open(ctx, c, subscription.Config{Stream: stream})
-	if err != nil {
-		t.Errorf("subscribe to %s: %v", stream, err)
-		return
-	}
-	defer func() { _ = sub.Close() }()
-	for {
-		e, err := sub.Recv(ctx)
-		if ctx.Err() != nil {
-			return
-		}
+	last := int64(-1)
+	subscribe := func() error {
+		sub, err := subscription.Open(ctx, c, subscription.Config{Stream: stream, From: eventstore.At(last + 1)})
 		if err != nil {
+			return err
+		}
+		defer func() { _ = sub.Close() }()
+		for {
+			e, err := sub.Recv(ctx)
+			if err != nil {
+				return err
+			}
+			last = e.Event.Number
+			h.record(h.followed, stream, e)
+		}
+	}
+
+	for {
+		err := subscribe()
+		switch {
+		case ctx.Err() != nil:
+			return
+		case !errors.Is(err, eventstore.ErrHistoryChanged):
 			t.Errorf("subscription to %s: %v", stream, err)
 			return
 		}
-		h.record(h.followed, stream, e)
+		h.record(h.ended, stream, eventstore.ResolvedEvent{Event: &eventstore.Event{Number: last}})
 	}
 }
 

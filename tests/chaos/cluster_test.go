@@ -302,7 +302,7 @@ func (h *clusterHistory) clone() *clusterHistory {
 	for stream := range h.handled {
 		c.final[stream], c.handled[stream] = slices.Clone(h.final[stream]), maps.Clone(h.handled[stream])
 		c.followed[stream], c.listened[stream] = slices.Clone(h.followed[stream]), slices.Clone(h.listened[stream])
-		c.beyond[stream] = slices.Clone(h.beyond[stream])
+		c.beyond[stream], c.ended[stream] = slices.Clone(h.beyond[stream]), slices.Clone(h.ended[stream])
 	}
 	return c
 }
