@@ -232,3 +232,20 @@ func TestWrongStatementsFailWhileRowsAreOpen(t *testing.T) {
 		})
 	}
 }
+
+func TestASavepointThatIsRolledBackKeepsNoLock(t *testing.T) {
+	t.Parallel()
+	var locks int
+	require.NoError(t, newDatabase(t).inTx(func(tx *pgxstore.Tx) {
+		for range 100 {
+			inner, err := tx.Begin(t.Context())
+			require.NoError(t, err)
+			_, err = inner.Exec(t.Context(), `INSERT INTO effects (n) VALUES (1), (-1)`)
+			require.Error(t, err)
+			require.NoError(t, inner.Rollback(t.Context()))
+		}
+		tx.Queue(`INSERT INTO effects (n) VALUES (1)`)
+		require.NoError(t, tx.QueryRow(t.Context(), `SELECT count(*) FROM pg_locks WHERE pid = pg_backend_pid()`).Scan(&locks))
+	}))
+	require.Less(t, locks, 20)
+}
