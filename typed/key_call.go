@@ -7,7 +7,7 @@ import (
 	"github.com/goeventstore/eventstore/internal/base/erasure"
 )
 
-// keyCall travels in the context of one call to a key store. It tells CachedKeys and StreamKeys what the key is needed
+// keyCall travels in the context of one call to a key store. It tells our stores what the key is needed
 // for, and takes their findings back. Unlike an extra method, it gets through when the program wraps a store.
 //
 // A wrapper can rename the person, change the key or ask several stores. So a store still returns what the Keys
@@ -30,17 +30,15 @@ type keyReport struct {
 	mayBeErased bool            // a store may have had the wanted key
 }
 
-type keyCallKey struct{}
-
 // keyCallOf returns the call that a context belongs to, or nil if the program calls a store directly.
 func keyCallOf(ctx context.Context) *keyCall {
-	call, _ := ctx.Value(keyCallKey{}).(*keyCall)
+	call, _ := erasure.LookupOf(ctx).(*keyCall)
 	return call
 }
 
 // in returns a copy of ctx that carries the call.
 func (c *keyCall) in(ctx context.Context) context.Context {
-	return context.WithValue(ctx, keyCallKey{}, c)
+	return erasure.WithLookup(ctx, c)
 }
 
 // reportCache records that the call has passed through a cache.
@@ -52,8 +50,11 @@ func (c *keyCall) reportCache(cache personCache, expiry *erasure.Expiry) {
 	c.report.expiry = expiry
 }
 
-// reportMissing records that a store never had the wanted key or, if missing is nil, that it may have had it.
-func (c *keyCall) reportMissing(missing error) {
+// WantedID implements erasure.Lookup.
+func (c *keyCall) WantedID() (keyID, bool) { return c.id, c.hasID }
+
+// ReportMissing implements erasure.Lookup.
+func (c *keyCall) ReportMissing(missing error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
