@@ -15,9 +15,9 @@ import (
 	"github.com/goeventstore/eventstore/internal/base/pause"
 )
 
-// Lister is a [Storage] that can list its streams. Every storage in this repository implements it, but the results of
-// [On] and [Memory] need a type assertion: storage.(eventsrc.Lister). On a server, listing requires permission to read
-// $all.
+// Lister is a [Storage] that can list its streams. Except for the result of [Join], every storage in this repository
+// implements it, but the results of [On] and [Memory] need a type assertion: storage.(eventsrc.Lister). On a server,
+// listing requires permission to read $all.
 type Lister interface {
 	Storage
 	// Streams yields the name of each stream that begins with prefix, once.
@@ -93,7 +93,8 @@ func (j joined) checkAndCopy(ctx context.Context, stream string) error {
 	// Routine copies compare only one event, for speed. Compare them all now, before the old storage is retired.
 	var older eventstore.Page
 	hasEvents := false
-	for e, err := range engine.Events(ctx, j.to, stream, 0) {
+	target := engine.NewStreams(j.to)
+	for e, err := range engine.Events(ctx, target, stream, 0) {
 		if err != nil {
 			return err
 		}
@@ -116,6 +117,9 @@ func (j joined) checkAndCopy(ctx context.Context, stream string) error {
 	}
 
 	if err := j.copy(ctx, stream); err != nil || !hasEvents {
+		return err
+	}
+	if err := engine.AwaitStandbys(ctx, target); err != nil { // an earlier copy may have stopped waiting
 		return err
 	}
 

@@ -31,7 +31,6 @@ func accountsWithSnapshots(
 	accounts := eventsrc.NewView(stream, eventsrc.ViewConfig[AccountEvent, Account]{
 		Evolve:    evolve,
 		Snapshots: eventsrc.SnapshotsOn(client),
-		Version:   1, // increase it with every change of evolve
 	})
 	return accounts
 }
@@ -44,7 +43,8 @@ func storeDeposits(t *testing.T, client *eventstore.Client, key string, count in
 	}
 }
 
-func TestAFixOfEvolveReachesSnapshotsOnlyWithANewVersion(t *testing.T) {
+// Both functions are in one executable, so only a Version tells their snapshots apart.
+func TestAnotherVersionIgnoresTheSnapshots(t *testing.T) {
 	client := eventstoretest.Run(t).Client(t)
 	storeDeposits(t, client, "7", 100)
 	balance := func(accounts *eventsrc.View[AccountEvent, Account]) int64 {

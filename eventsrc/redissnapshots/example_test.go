@@ -26,7 +26,6 @@ func Example() {
 	accounts := eventsrc.NewView(stream, eventsrc.ViewConfig[AccountEvent, Account]{
 		Evolve:    evolve,
 		Snapshots: redissnapshots.New(redisClient, "bank:"),
-		Version:   1, // increase it with every change of evolve
 	})
 	_ = accounts
 }

@@ -12,7 +12,13 @@
 //
 // A Transaction decides about several streams. It takes turns in their queues too, but never shares a round.
 //
-// States are kept in a Cache. A Watermark records from which events a state was built, and on which connection the
-// stream was seen to have them. It is checked again after a reconnect, because the server may have been restored from a
-// backup.
+// States are kept in a Cache, and package guard keeps the program from changing them. A Watermark records from which
+// events a state was built. Judge decides whether a cached state or a snapshot may be used, for example after a
+// reconnect, when the server may have been restored from a backup.
+//
+// # Terms
+//
+//   - A caller is one call of Engine.Do. A turn is its opportunity to decide, and an attempt is a turn with its outcome.
+//   - A round is the callers that share an append. Its base is the last stored event that they build on.
+//   - A stream is a full name such as account-7, and a stream key is the 7.
 package engine

@@ -38,7 +38,6 @@ func NewAccounts(client *eventstore.Client) *eventsrc.View[any, Account] {
 	return eventsrc.NewView(stream, eventsrc.ViewConfig[any, Account]{
 		Evolve:    evolve,
 		Snapshots: eventsrc.SnapshotsOn(client),
-		Version:   1,
 	})
 }
 

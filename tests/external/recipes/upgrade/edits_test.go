@@ -23,7 +23,8 @@ var (
 	otherEvolve   = edit{"a.Cents -= e.Cents", "a.Cents -= e.Cents + 1"}
 	otherUpcaster = edit{"math.Round(old.Dollars * 100)", "math.Round(old.Dollars) * 100"}
 	otherHandler  = edit{"-value.Cents)", "-value.Cents-1)"}
-	higherVersion = edit{"Version:   1", "Version:   2"}
+	firstVersion  = edit{"Snapshots: eventsrc", "Version: 1, Snapshots: eventsrc"}
+	secondVersion = edit{"Snapshots: eventsrc", "Version: 2, Snapshots: eventsrc"}
 	newName       = edit{"balances-v1", "balances-v2"}
 	newTables     = edit{"balances_v1", "balances_v2"}
 	newField      = edit{"type Withdrawn struct{ Cents int64 }", "type Withdrawn struct{ Cents, Teller int64 }"}
@@ -47,21 +48,20 @@ func TestTheUpgradeFailsForAnEditWithoutItsStep(t *testing.T) {
 		edits   []edit
 		failure string // empty if the test passes
 	}{
-		"a new field and an index":          {[]edit{newField, newIndex}, ""},
-		"Evolve":                            {[]edit{otherEvolve}, wrongSnapshot},
-		"an upcaster without a rebuild":     {[]edit{otherUpcaster, higherVersion}, wrongRows},
-		"an upcaster without a new Version": {[]edit{otherUpcaster, newName, newTables}, wrongSnapshot},
-		"a handler":                         {[]edit{otherHandler}, wrongRows},
-		"a wider Where":                     {[]edit{{`Category("account")`, `Category("account").Or("card")`}}, wrongRows},
-		"a wider Pick":                      {[]edit{{`!= "house"`, `!= ""`}}, wrongRows},
-		"a new name on the old tables":      {[]edit{newName}, wrongRows},
-		"new tables under the old name":     {[]edit{newTables}, "no rows to compare"},
-		"the category of a view":            {[]edit{{`"account", Events`, `"wallet", Events`}}, wrongCategory},
-		"the category in all files":         {[]edit{{`"account`, `"wallet`}}, "no rows to compare"},
-		"the category without a view":       {[]edit{{`"card`, `"voucher`}}, wrongCategory},
-		"a case that the sample lacks":      {[]edit{{"a.Cents -= e.Cents", "a.Cents -= min(e.Cents, a.Cents)"}}, ""},
+		"a new field and an index":      {[]edit{newField, newIndex}, ""},
+		"Evolve":                        {[]edit{otherEvolve}, ""},
+		"an upcaster without a rebuild": {[]edit{otherUpcaster}, wrongRows},
+		"a handler":                     {[]edit{otherHandler}, wrongRows},
+		"a wider Where":                 {[]edit{{`Category("account")`, `Category("account").Or("card")`}}, wrongRows},
+		"a wider Pick":                  {[]edit{{`!= "house"`, `!= ""`}}, wrongRows},
+		"a new name on the old tables":  {[]edit{newName}, wrongRows},
+		"new tables under the old name": {[]edit{newTables}, "no rows to compare"},
+		"the category of a view":        {[]edit{{`"account", Events`, `"wallet", Events`}}, wrongCategory},
+		"the category in all files":     {[]edit{{`"account`, `"wallet`}}, "no rows to compare"},
+		"the category without a view":   {[]edit{{`"card`, `"voucher`}}, wrongCategory},
+		"a case that the sample lacks":  {[]edit{{"a.Cents -= e.Cents", "a.Cents -= min(e.Cents, a.Cents)"}}, ""},
 		"edits with their steps": {
-			[]edit{otherEvolve, otherUpcaster, otherHandler, higherVersion, newName, newTables}, "",
+			[]edit{otherEvolve, otherUpcaster, otherHandler, newName, newTables}, "",
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -122,7 +122,8 @@ func TestTheScript(t *testing.T) {
 		failure        string
 	}{
 		"a harmless edit":             {nil, []edit{newField}, "HEAD", ""},
-		"a harmful edit":              {nil, []edit{otherEvolve}, "HEAD", wrongSnapshot},
+		"a harmful edit":              {[]edit{firstVersion}, []edit{firstVersion, otherEvolve}, "HEAD", wrongSnapshot},
+		"the same with its step":      {[]edit{firstVersion}, []edit{secondVersion, otherEvolve}, "HEAD", ""},
 		"no edit":                     {nil, nil, "HEAD", "nothing to compare"},
 		"a missing commit":            {nil, []edit{newField}, "v1", "lacks the commit v1"},
 		"an empty commit":             {nil, []edit{newField}, "", "lacks the commit"},

@@ -1,4 +1,4 @@
-package engine
+package guard
 
 import (
 	"fmt"
@@ -156,6 +156,10 @@ func (p *Purity) recordChange(eventType string, state any) {
 	err := fmt.Errorf("%s has changed its argument of type %T in place, for an event of type %q: "+
 		"set Clone in the config to a function that returns a deep copy, "+
 		"or copy each map, slice or pointer before you change it or append to it", p.name, state, eventType)
+	p.record(err)
+}
+
+func (p *Purity) record(err error) {
 	if p.changed.CompareAndSwap(nil, &err) {
 		p.onChange(err)
 	}

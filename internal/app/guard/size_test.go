@@ -1,4 +1,4 @@
-package engine
+package guard
 
 import (
 	"runtime/debug"
@@ -44,7 +44,7 @@ func TestSizeOf(t *testing.T) {
 		"a time":             {time.Now(), 0},
 		"a shared struct":    {&service{byName: map[string]string{"": large}}, 0},
 	} {
-		bytes, isWhole := sizeOf(c.value)
+		bytes, isWhole := SizeOf(c.value)
 		require.InDelta(t, c.want, bytes, 1000, name)
 		require.Equal(t, name != "a shared struct", isWhole, name)
 	}

@@ -1,4 +1,4 @@
-package engine
+package guard
 
 import (
 	"errors"
@@ -187,7 +187,7 @@ func TestOnlyASmallStateIsCheckedForEveryNewEvent(t *testing.T) {
 		p := NewPurity(reflect.TypeFor[[]int](), "f", false, func(error) {})
 		call(p, "t", make([]int, purityBudget), func() {})
 		state := make([]int, c.size)
-		NewGuard(reflect.TypeFor[[]int](), nil, p).Apply(Step{EventType: "t", IsNew: c.isNew}, state, func() any {
+		New(reflect.TypeFor[[]int](), nil, p).Apply(Step{EventType: "t", IsNew: c.isNew}, state, func() any {
 			state[0]++
 			return state
 		})

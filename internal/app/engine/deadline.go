@@ -1,0 +1,37 @@
+package engine
+
+import (
+	"context"
+	"math"
+	"time"
+)
+
+// PartOfTime returns the time until the deadline of ctx, divided by parts. Without a deadline, that is decades.
+func PartOfTime(ctx context.Context, parts int) time.Duration {
+	left := time.Duration(math.MaxInt64)
+	if deadline, hasDeadline := ctx.Deadline(); hasDeadline {
+		left = time.Until(deadline)
+	}
+	return left / time.Duration(parts)
+}
+
+// Halftime tells a load when to store a snapshot on its way. The cache keeps the progress of a load that misses its
+// deadline too, but the next call may be in another process. The zero value is never reached.
+type Halftime struct{ at time.Time }
+
+// HalftimeOf returns the moment at which half of the time of ctx has passed.
+func HalftimeOf(ctx context.Context) Halftime {
+	if _, hasDeadline := ctx.Deadline(); !hasDeadline {
+		return Halftime{}
+	}
+	return Halftime{time.Now().Add(PartOfTime(ctx, 2))}
+}
+
+// Take returns true once: at the first call after the moment, unless ctx is done by then.
+func (h *Halftime) Take(ctx context.Context) bool {
+	if h.at.IsZero() || time.Until(h.at) >= 0 || ctx.Err() != nil {
+		return false
+	}
+	h.at = time.Time{}
+	return true
+}
