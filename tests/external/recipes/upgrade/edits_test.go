@@ -52,7 +52,7 @@ func TestTheUpgradeFailsForAnEditWithoutItsStep(t *testing.T) {
 		"Evolve":                        {[]edit{otherEvolve}, ""},
 		"an upcaster without a rebuild": {[]edit{otherUpcaster}, wrongRows},
 		"a handler":                     {[]edit{otherHandler}, wrongRows},
-		"a wider Where":                 {[]edit{{`Category("account")`, `Category("account").Or("card")`}}, wrongRows},
+		"a wider Where":                 {[]edit{{`Category("account")`, `Category("account").Or("card")`}}, "Config.Where may select more events"},
 		"a wider Pick":                  {[]edit{{`!= "house"`, `!= ""`}}, wrongRows},
 		"a new name on the old tables":  {[]edit{newName}, wrongRows},
 		"new tables under the old name": {[]edit{newTables}, "no rows to compare"},
