@@ -60,6 +60,9 @@ func (a *Admin) DiscardParkedUpTo(ctx context.Context, stream, name string, stop
 	if err := checkStopAt(op, stream, stopAt); err != nil {
 		return err
 	}
+	if a.side.ReadOnly { // a client from WithClient may not be
+		return &eventstore.OpError{Op: op, Stream: stream, Err: eventstore.ErrReadOnly}
+	}
 	if _, err := a.find(ctx, stream, name); err != nil {
 		return err
 	}
