@@ -264,6 +264,6 @@ func (t *serverSink) deleteGroup(ctx context.Context, c *groupCopy) error {
 func (t *serverSink) deleteStream(ctx context.Context, name string) error {
 	ctx, cancel := context.WithTimeout(ctx, streamcopy.CallTimeout)
 	defer cancel()
-	_, err := t.Client.Delete(ctx, name, eventstore.Any, t.CallOptions())
+	_, err := t.Client.Delete(ctx, name, eventstore.Any, t.CallOptions(), eventstore.DropACL())
 	return err
 }
