@@ -18,8 +18,8 @@ const TypeLink = "$>"
 type Resolved struct {
 	Event []byte // the target of a link, nil if there is none to read; for any other event, the event itself
 	Link  []byte // the link, nil if the event is not a link
-	// Target is the stream that the link points to, whether or not the event exists. A read needs permission to read
-	// this stream, but a subscription does not. It is "" if the event is not a link or the link names no stream.
+	// Target is the stream that the link points to, whether or not the event exists. It is "" if the event is not a
+	// link or the link names no stream.
 	Target string
 	// TargetAt is the position of Event if there is a link to it.
 	TargetAt store.Position

@@ -92,11 +92,7 @@ func (c *session) subscribeFiltered(f *messages.Frame, u *access.User) error {
 
 // appendFailure cancels a subscription whose filter has failed, and appends a frame that reports the error.
 func (sub *subscription) appendFailure(b []byte, cause error) ([]byte, error) {
-	sub.session.server.subscriptions.remove(sub)
-	o := sub.session.out
-	o.mu.Lock()
-	sub.unsubscribed = true
-	o.mu.Unlock()
+	sub.cancel()
 
 	// We send BadRequest because SubscriptionDropped cannot carry a message and would make the client resubscribe.
 	start := len(b)
