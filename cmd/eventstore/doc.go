@@ -20,8 +20,11 @@
 // # Interrupts
 //
 // After Ctrl-C or SIGTERM, a command waits up to 5 seconds for the reader of its output, and as long for the reader of
-// its standard error (dev: 1 second). It then discards what is left, so the last line can be incomplete. The exit
-// code is then 1.
+// its standard error (dev: 1 second). It then discards what is left, so the last line can be incomplete. The command
+// then counts as failed.
+//
+// A command that Ctrl-C has interrupted dies of SIGINT, so that a shell stops its script. It exits with 1 after
+// SIGTERM, on Windows, as process 1 of a container, and in a background job that was started with SIGINT ignored.
 //
 // # Shell completion
 //

@@ -11,6 +11,7 @@ import (
 	"net/http"
 	"os"
 	"os/exec"
+	"os/signal"
 	"runtime"
 	"slices"
 	"strings"
@@ -43,6 +44,10 @@ func TestMain(m *testing.M) {
 	settings, failed := os.MkdirTemp("", "eventstore-settings-")
 	if err = errors.Join(err, failed, os.Setenv("XDG_CONFIG_HOME", settings)); err != nil {
 		panic(err)
+	}
+	// If the tests are a background job, their processes would otherwise inherit SIGINT as ignored, and not die of it.
+	if signal.Ignored(os.Interrupt) {
+		signal.Notify(make(chan os.Signal, 1), os.Interrupt)
 	}
 	// Most tests wait for a server or a process, so more of them can run than there are cores. The command line overrides this.
 	if err := flag.Set("test.parallel", "6"); err != nil {

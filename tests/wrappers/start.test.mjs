@@ -145,6 +145,17 @@ test("the command passes signals on", async (t) => {
   assert.deepEqual(await once(command, "close"), [0, null]);
 });
 
+test("the command dies of Ctrl+C, so that a script stops", async (t) => {
+  const server = spawn("node_modules/.bin/eventstore", ["dev", "--port=0", "--exit-with-stdin"]);
+  t.after(() => server.stdin.destroy());
+  const target = String(await once(server.stdout, "data")).trim();
+  const command = spawn("node_modules/.bin/eventstore", ["append", "order-1", "--connect", target]);
+  command.stdin.write("{}\n");
+  await once(command.stdout, "data");
+  command.kill("SIGINT");
+  assert.deepEqual(await once(command, "close"), [null, "SIGINT"]);
+});
+
 for (const [victim, script] of [
   ["the command", "exec node_modules/.bin/eventstore dev --port=0"],
   ["the shell of npx", "node_modules/.bin/eventstore dev --port=0; exit"],

@@ -22,4 +22,11 @@ for (const signal of /** @type {const} */ (["SIGINT", "SIGTERM", "SIGHUP"])) {
   // On Windows the console sends Ctrl+C to the program too, and kill would end it before it has cleaned up.
   process.on(signal, () => process.platform === "win32" || child.kill(signal));
 }
-child.on("exit", (code, signal) => process.exit(signal ? 128 + constants.signals[signal] : code));
+child.on("exit", (code, signal) => {
+  // A shell stops its script after Ctrl+C only if this process dies of the signal too.
+  if (signal === "SIGINT") {
+    process.removeAllListeners(signal);
+    process.kill(process.pid, signal);
+  }
+  process.exit(signal ? 128 + constants.signals[signal] : code);
+});

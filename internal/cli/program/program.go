@@ -1,5 +1,5 @@
 // Package program contains what the eventstore and chief commands share: version information, shell completion, the
-// redaction of passwords in messages, and output that does not block an interrupted program.
+// checks of a command line, the redaction of passwords in messages, and the end of an interrupted program.
 package program
 
 import (
