@@ -67,7 +67,7 @@ func TestAServerThatCannotBeReachedIsOnlyAWarning(t *testing.T) {
 // The name and the text of the file are a sample of the stored format. Do not change them.
 func TestTheFileOfTheDefaultContext(t *testing.T) {
 	t.Setenv("XDG_CONFIG_HOME", t.TempDir())
-	t.Setenv(urlVariable, "")
+	unsetenv(t, urlVariable)
 	dir := filepath.Join(os.Getenv("XDG_CONFIG_HOME"), "eventstore", "contexts")
 	succeed(t, "", "context", "add", "old", "tcp://old:1123")
 	succeed(t, "", "context", "use", "old")
@@ -117,7 +117,7 @@ func TestDeletingAContextInAnotherCaseLeavesAValidDefault(t *testing.T) {
 
 func TestGroupsCommandsUseTheTCPAddressOfTheDefaultContext(t *testing.T) {
 	t.Setenv("XDG_CONFIG_HOME", t.TempDir())
-	t.Setenv(urlVariable, "")
+	unsetenv(t, urlVariable)
 	srv := eventstoretest.Run(t, eventstoretest.InMemory())
 	httpURL := srv.Admin(t).URL()
 	tcp, err := eventstore.ParseTarget(srv.URL())

@@ -79,6 +79,8 @@ var scriptCommands = map[string]func(s *script, in string, args []string){
 			s.Setenv(name, value)
 		}
 	},
+	// unset NAME: remove a variable.
+	"unset": func(s *script, _ string, args []string) { unsetenv(s.T, args[0]) },
 	// server NAME [projections] [disk] [DIALECT]: start a server. $NAME is its target without the password, and
 	// $NAME_HTTP its HTTP address.
 	"server": func(s *script, _ string, args []string) {

@@ -145,7 +145,7 @@ func TestClientCertificates(t *testing.T) {
 	require.Equal(t, [2]bool{}, n.accepts(server.trusting(operator.pair)))
 	require.Equal(t, http.StatusOK, n.get("/ready"))
 	require.Contains(t, succeed(t, list(n, client)...), "bank")
-	require.Contains(t, fail(t, exitFailed, nil, list(n, identity{})...), "with --tls-cert and --tls-key")
+	require.Contains(t, fail(t, exitFailed, nil, "readside", "list", "--address", n.addresses[2], "--tls-ca", server.cert), "with --tls-cert and --tls-key")
 
 	n = start(t, append(environ, "CHIEF_TLS_MANAGER_CLIENT_CA="+operator.cert))
 	require.Contains(t, succeed(t, list(n, operator)...), "bank")

@@ -215,8 +215,8 @@ var (
 func IsPlainWord(name string) bool { return plainWord.MatchString(name) }
 
 // CheckCommandLine rewrites the parser's error so that it does not quote a stray argument, which may be a password. It
-// also rejects a connection string that was passed as a directory, because the password would end up in the directory's
-// name. parsed may be nil.
+// also rejects an empty flag, and a connection string that was passed as a directory, because the password would end up
+// in the directory's name. parsed may be nil.
 func CheckCommandLine(parsed *kong.Context, err error) error {
 	if parsed == nil {
 		return err
@@ -227,7 +227,7 @@ func CheckCommandLine(parsed *kong.Context, err error) error {
 				return fmt.Errorf("--%s must be a directory, not a URL: pass a connection string with --connect", flag.Name)
 			}
 		}
-		return nil
+		return checkEmptyFlags(parsed)
 	}
 
 	const hidden = "which is not shown because it may be a password"
