@@ -256,3 +256,11 @@ func TestTheHealthCheckFollowsTheVariablesAndFails(t *testing.T) {
 		require.Equal(t, want, code, stderr)
 	}
 }
+
+func TestTheImageRejectsAnEmptyDirectory(t *testing.T) {
+	for _, variables := range []string{"", "KURRENTDB_INSECURE=true"} {
+		code, _, stderr := runProgram(t, slices.Concat(newImage(t, variables).entrypoint, []string{"--db", ""})...)
+		require.Equal(t, exitUsage, code, variables)
+		require.Contains(t, stderr, "--db is empty")
+	}
+}

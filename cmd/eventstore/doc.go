@@ -59,6 +59,10 @@
 // --db, --enable-atom-pub-over-http, --max-append-size and --max-append-event-size do not count as KurrentDB settings
 // on their own. --insecure does, unless the command line also has a flag that only serve knows.
 //
+// A variable that begins with KURRENT_, KURRENT_DB_, KURENTDB_, EVENTSTOREDB_, EVENT_STORE_ or ESDB_ is no setting, and
+// may belong to an application. It stops the start only if it sets a default password that is not in effect, or if it
+// asks for TLS or permissions and the server would run without authorization. With INSECURE=true, it never does.
+//
 // The image's health check looks for the port in the variables and in the command line of process 1.
 //
 // # Cost of translate and import
