@@ -28,7 +28,7 @@ type managerFlags struct {
 // Validate rejects an --address that is not HOST:PORT. kong calls it while parsing the command line.
 func (f *managerFlags) Validate() error {
 	if _, _, err := net.SplitHostPort(f.Address); err != nil {
-		return fmt.Errorf("--address: %q is not HOST:PORT, such as 127.0.0.1:9000", f.Address)
+		return fmt.Errorf("--address (CHIEF_ADDRESS): %q is not HOST:PORT, such as 127.0.0.1:9000", f.Address)
 	}
 	return nil
 }

@@ -2,18 +2,21 @@
 // stores the events and states of their entities in EventStoreDB, KurrentDB or an embedded server. It is a replacement
 // for Chief of State, so existing clients, write handlers and environment variables keep working.
 //
-//	$ COS_WRITE_SIDE_HOST=127.0.0.1 COS_WRITE_SIDE_PORT=50051 COS_ADDRESS=127.0.0.1 chief serve
+//	$ COS_WRITE_SIDE_HOST=127.0.0.1 COS_WRITE_SIDE_PORT=50051 chief serve --memory
 //	127.0.0.1:9000
 //	http://127.0.0.1:8558
 //
 // # serve
 //
-//	chief serve [--connect CONNECTION | --db DIR | --memory] [--health ADDR]
+//	chief serve (--connect CONNECTION | --db DIR | --memory) [--health ADDR]
 //
-// With --connect, events are stored on the server or cluster in that connection string. Otherwise chief runs an
-// embedded server without a port, which keeps them in memory or, with --db, in a directory. The variables
-// CHIEF_CONNECT, CHIEF_DB and CHIEF_MEMORY are equivalent to these flags, and docs/programs/chief/README.md in the
-// repository lists all other variables. "chief run" is an alias for compose files that were written for Chief of State.
+// With --connect, events are stored on the server or cluster in that connection string, under the name in
+// COS_SERVICE_NAME, which is then required. With --db or --memory, chief runs an embedded server without a port, which
+// keeps them in a directory or in memory. The variables CHIEF_CONNECT, CHIEF_DB and CHIEF_MEMORY are equivalent to
+// these flags, and docs/programs/chief/README.md in the repository lists all other variables. "chief run" is an alias
+// for compose files that were written for Chief of State.
+//
+// chief has no passwords, so it listens on 127.0.0.1 unless COS_ADDRESS names another address.
 //
 // Once it is ready, serve prints the addresses of its ports in this order: gRPC, HTTP API, manager, and health checks
 // (/ready and /alive).
@@ -47,4 +50,6 @@
 // The exit status is 2 for an invalid command line, and 1 if chief cannot start or fails. The reason is printed to
 // standard error. The log goes there too. It contains no commands, events, states or passwords, but the error of a
 // handler or a decoder can quote one of their values.
+//
+// After Ctrl-C, every command but serve dies of SIGINT, so that a shell stops its script.
 package main

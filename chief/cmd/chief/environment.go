@@ -59,7 +59,8 @@ func cleanProcessVariables() error {
 		}
 
 		e.errs = append(e.errs, os.Unsetenv(given))
-		if value, ok := e.values[name]; ok {
+		// An empty CHIEF_ADDRESS stays set, so that a command rejects it instead of changing the default server.
+		if value, ok := e.values[name]; ok || name == "CHIEF_ADDRESS" {
 			e.errs = append(e.errs, os.Setenv(name, value))
 		}
 	}

@@ -298,7 +298,7 @@ func TestReadSideCommandsWithoutAnAnswer(t *testing.T) {
 	require.Contains(t, stderr, "Start chief serve with COS_READ_SIDE_ENABLED=true")
 
 	for command, want := range map[string]string{
-		"list --address nowhere": `--address: "nowhere" is not HOST:PORT`,
+		"list --address nowhere": `--address (CHIEF_ADDRESS): "nowhere" is not HOST:PORT`,
 		"pause --id a --shard=x": "--shard",
 		"pause":                  "missing flags: --id=ID",
 	} {

@@ -260,3 +260,8 @@ func TestTheProgramRunsInThePods(t *testing.T) {
 	require.NotContains(t, log.String(), "ignoring variables", "the program does not know all variables")
 	require.NotContains(t, log.String(), "in memory", "the program does not use the server in CHIEF_CONNECT")
 }
+
+func TestTheImageListensOnAllInterfaces(t *testing.T) {
+	_, image, _ := strings.Cut(read(t, "chief/deploy/Dockerfile"), "\nFROM scratch\n")
+	require.Contains(t, image, "\nENV COS_ADDRESS=0.0.0.0\n", "published ports and probes do not reach 127.0.0.1")
+}
