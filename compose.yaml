@@ -9,7 +9,7 @@
 # Servers from 20.10 on have HTTPS, with a certificate that the service "certificates" makes. There:
 #   GOEVENTSTORE_TEST_HTTP='https://127.0.0.1:2113?tlsInsecureSkipVerify=true'
 #
-# From 24.2 on, servers support TCP only with a licensed plugin. So 24.10 and later are tested over gRPC:
+# From 24.2 on, servers support TCP only with a plugin. So 24.10 and later are tested over gRPC:
 #   GOEVENTSTORE_TEST_TCP='kurrentdb://admin:changeit@127.0.0.1:2113?tlsVerifyCert=false'
 #
 # A server does not start when it finds a variable EVENTSTORE_... or KURRENTDB_... that it does not know.
@@ -152,11 +152,17 @@ services:
   eventstore-26.1:
     <<: *server-secure
     profiles: ["26.1"]
-    image: kurrentplatform/kurrentdb:26.1.0
+    image: kurrentplatform/kurrentdb:26.1.2
+    environment: *kurrentdb
+
+  eventstore-26.2:
+    <<: *server-secure
+    profiles: ["26.2"]
+    image: kurrentplatform/kurrentdb:26.2.3
     environment: *kurrentdb
 
   certificates: # makes a certificate that is valid for 127.0.0.1, unless the volume has one
-    profiles: ["20.10", "21.10", "22.10", "23.10", "24.10", "25.1", "26.0", "26.1"]
+    profiles: ["20.10", "21.10", "22.10", "23.10", "24.10", "25.1", "26.0", "26.1", "26.2"]
     image: eventstore/es-gencert-cli:1.0.2
     user: root
     entrypoint: bash
