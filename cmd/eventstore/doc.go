@@ -20,8 +20,11 @@
 // # Interrupts
 //
 // After Ctrl-C or SIGTERM, a command waits up to 5 seconds for the reader of its output, and as long for the reader of
-// its standard error (dev: 1 second). It then discards what is left, so the last line can be incomplete. The exit
-// code is then 1.
+// its standard error (dev: 1 second). It then discards what is left, so the last line can be incomplete. The command
+// then counts as failed.
+//
+// A command that Ctrl-C has interrupted dies of SIGINT, so that a shell stops its script. It exits with 1 after
+// SIGTERM, on Windows, as process 1 of a container, and in a background job that was started with SIGINT ignored.
 //
 // # Shell completion
 //
@@ -55,6 +58,10 @@
 // The image has other defaults once it gets any KurrentDB setting, but some flags belong to both KurrentDB and serve.
 // --db, --enable-atom-pub-over-http, --max-append-size and --max-append-event-size do not count as KurrentDB settings
 // on their own. --insecure does, unless the command line also has a flag that only serve knows.
+//
+// A variable that begins with KURRENT_, KURRENT_DB_, KURENTDB_, EVENTSTOREDB_, EVENT_STORE_ or ESDB_ is no setting, and
+// may belong to an application. It stops the start only if it sets a default password that is not in effect, or if it
+// asks for TLS or permissions and the server would run without authorization. With INSECURE=true, it never does.
 //
 // The image's health check looks for the port in the variables and in the command line of process 1.
 //
