@@ -6,6 +6,8 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/cenkalti/backoff/v4"
+
 	"github.com/goeventstore/eventstore/internal/base/pause"
 	"github.com/goeventstore/eventstore/messages"
 )
@@ -37,23 +39,21 @@ const (
 )
 
 // DoChecked makes a change. Once an attempt may have been applied, it looks for the effect before it sends the request
-// again or gives up. The Err of the result is nil if the change is in effect.
+// again, and before it reports a rejection. The Err of the result is nil if the change is in effect.
 func (t *Transport) DoChecked(ctx context.Context, c *Checked) Failure {
 	var f Failure
 	retryBackoff := t.Backoff()
 
 	for connection := AnyConnection; ; {
 		f = t.attempt(ctx, c, connection, f)
-		if !f.Unknown || ctx.Err() != nil || errors.Is(f.Err, ErrClosed) {
+		if !f.Unknown || ctx.Err() != nil || errors.Is(f.Err, ErrClosed) || errors.Is(f.Err, ErrRetriesExhausted) {
 			return f
 		}
 
 		next := t.decide(recognizable, endingOf(f.Err), f.Attempts).next
-		if errors.Is(f.Err, ErrRetriesExhausted) {
-			next = giveUp
-		}
-		if next == resendAfterBackoff && pause.Next(ctx, retryBackoff) != nil {
-			next = exhausted
+		if err := awaitStep(ctx, next, retryBackoff); err != nil {
+			f.Err = fmt.Errorf("%w: %w", err, f.Err)
+			return f
 		}
 
 		// Look and resend on one connection. Otherwise we could find nothing on one node, fail over to a node that has
@@ -61,24 +61,30 @@ func (t *Transport) DoChecked(ctx context.Context, c *Checked) Failure {
 		connection = t.Connection()
 		finding, err := c.Look(f.Err)
 
-		hasNextAttempt := next == resend || next == resendAfterBackoff
-		mayResendUnchecked := hasNextAttempt && c.IsGuarded && ctx.Err() == nil && !errors.Is(err, ErrDisconnected)
+		mayResendUnchecked := next != giveUp && c.IsGuarded && ctx.Err() == nil && !errors.Is(err, ErrDisconnected)
 		switch {
 		case err != nil && mayResendUnchecked:
-			continue
 		case err != nil:
 			f.Err = fmt.Errorf("%w (%w)", f.Err, err)
+			return f
 		case finding == Applied:
 			return Failure{}
-		case hasNextAttempt:
-			continue
-		case next == exhausted:
-			f.Err = fmt.Errorf("%w: %w", ErrRetriesExhausted, f.Err)
-		default:
+		case next == giveUp:
 			f.Unknown = finding != RuledOut
+			return f
 		}
-		return f
 	}
+}
+
+// awaitStep waits for the backoff if the step has one. It returns an error if the call has to end instead.
+func awaitStep(ctx context.Context, next step, retryBackoff backoff.BackOff) error {
+	switch {
+	case next == exhausted:
+		return ErrRetriesExhausted
+	case next == resendAfterBackoff && pause.Next(ctx, retryBackoff) != nil:
+		return cmp.Or(ctx.Err(), ErrRetriesExhausted)
+	}
+	return nil
 }
 
 // attempt sends the request on the given connection. If that fails, the result includes the earlier attempts.
