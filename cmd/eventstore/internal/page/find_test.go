@@ -61,7 +61,7 @@ func TestOldThingsAreFoundWithBoundedRequests(t *testing.T) {
 	v.write("long", plain(maxSearched)...)
 
 	require.NotContains(t, v.call("GET streams").Streams, old.eventRef)
-	require.Equal(t, shownStream{old.eventRef, "t", old.Created}, get[shownStream](v, "stream", "name", "old/ü"))
+	require.Equal(t, shownStream{eventRef: old.eventRef, Type: "t", Created: old.Created}, get[shownStream](v, "stream", "name", "old/ü"))
 
 	search := get[timeSearch](v, "time", "stream", "$all", "time", later)
 	require.Empty(t, search.At)

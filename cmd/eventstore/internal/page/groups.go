@@ -53,7 +53,7 @@ func showGroup(g *admin.Group) shownGroup {
 		Lag:             g.Lag(),
 		LagIsLowerBound: g.LagIsLowerBound(),
 		OldestWaiting:   g.OldestWaiting,
-		Filter:          truncate(g.Filter, maxName),
+		Filter:          truncate(g.Filter, maxText),
 		Processed:       g.Processed,
 		Consumers:       g.Connections,
 		ParkedStream:    admin.ParkedStream(g.Stream, g.Name),
@@ -71,7 +71,7 @@ func showGroup(g *admin.Group) shownGroup {
 	shown.Checkpoint = showCheckpoint(g.Checkpoint)
 
 	for _, c := range g.Consumers[:min(len(g.Consumers), maxConsumers)] {
-		shown.Connections = append(shown.Connections, shownConsumer{truncate(c.Name, maxName), truncate(c.From, maxName), truncate(c.User, maxName), c.InFlight, c.Slots, c.Processed})
+		shown.Connections = append(shown.Connections, shownConsumer{truncate(c.Name, maxText), truncate(c.From, maxText), truncate(c.User, maxText), c.InFlight, c.Slots, c.Processed})
 	}
 	return shown
 }

@@ -3,7 +3,6 @@ package page
 import (
 	"context"
 	"errors"
-	"strings"
 	"testing"
 	"time"
 
@@ -44,9 +43,9 @@ func TestAListenerWithAHeldKey(t *testing.T) {
 	})
 }
 
-func TestOnlyAWholeNameOfAnEventBecomesALink(t *testing.T) {
+func TestOnlyAValidNameOfAnEventBecomesALink(t *testing.T) {
 	require.Equal(t, &eventRef{"a@b", 1<<53 + 1}, parseEventRef("9007199254740993@a@b"))
-	for _, name := range []string{"", "3@", "x@a", "3@" + strings.Repeat("a", maxName+1)} {
+	for _, name := range []string{"", "3@", "x@a"} {
 		require.Nil(t, parseEventRef(name), name)
 	}
 }

@@ -3,7 +3,7 @@
 //
 // The files directory contains the HTML, CSS and JavaScript. The JavaScript calls the routes under /api/, each of which
 // makes a bounded number of requests to the server with the credentials of its session. Live views poll once a second,
-// so sessions are the only state that the handler keeps between requests.
+// so the handler keeps only the sessions and the result of its last ping between requests.
 package page
 
 import (
@@ -43,8 +43,11 @@ const (
 	maxRequests    = 4                // how many requests may use the server at once; further requests wait
 	maxAnonymous   = 2                // how many of the concurrent requests may be anonymous reads
 	requestTimeout = 20 * time.Second // the timeout of a request, including its wait for a free slot
-	maxBody        = 8 << 10          // the largest request body that we accept, in bytes
 )
+
+// MaxRequestBytes limits the body of a request, and the HTTP server should use it as the limit of the headers. It has
+// room for two escaped names of 32 KiB.
+const MaxRequestBytes = 256 << 10
 
 // policy is our Content-Security-Policy. It lets the browser load only the web UI's own files, and forbids scripts to
 // turn strings into HTML.
@@ -67,10 +70,11 @@ func New(cfg Config) http.Handler {
 	h := &handler{cfg: cfg, mux: http.NewServeMux(), running: make(chan struct{}, maxRequests), anonymous: make(chan struct{}, maxAnonymous)}
 	static, _ := fs.Sub(files, "files") // cannot fail, because the directory name is valid
 	h.mux.Handle("GET /", http.FileServerFS(static))
+	h.mux.Handle("GET /api/connection", newProber(cfg.Client))
+	h.mux.HandleFunc("GET /api/session", h.session)
 	h.mux.HandleFunc("POST /api/sign-out", h.signOut)
 
 	for pattern, serve := range map[string]func(context.Context, *request) (any, error){
-		"GET /api/session":     h.session,
 		"POST /api/sign-in":    h.signIn,
 		"GET /api/status":      h.status,
 		"GET /api/streams":     streams,
@@ -87,6 +91,7 @@ func New(cfg Config) http.Handler {
 		"GET /api/listener":    h.listener,
 		"GET /api/reasons":     h.reasons,
 		"GET /api/parked":      parked,
+		"GET /api/actions":     h.actions,
 		"POST /api/replay":     h.replay,
 		"POST /api/discard":    h.discard,
 	} {
@@ -115,7 +120,7 @@ func (h *handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		}
 	}
 
-	r.Body = http.MaxBytesReader(w, r.Body, maxBody)
+	r.Body = http.MaxBytesReader(w, r.Body, MaxRequestBytes)
 	h.mux.ServeHTTP(w, r)
 }
 
@@ -187,7 +192,7 @@ func (h *handler) writeError(w http.ResponseWriter, r *http.Request, err error) 
 // slotsOf returns the semaphores that a request must acquire. Anonymous reads have an extra, lower limit, so that they
 // cannot keep other users from signing in and reading.
 func (h *handler) slotsOf(q *request) []chan struct{} {
-	if q.user == "" && q.URL.Path != "/api/session" && q.URL.Path != "/api/sign-in" {
+	if q.user == "" && q.URL.Path != "/api/sign-in" {
 		return []chan struct{}{h.anonymous, h.running}
 	}
 	return []chan struct{}{h.running}
@@ -203,6 +208,8 @@ func writeJSON(w http.ResponseWriter, v any) {
 type problem struct {
 	Kind    string `json:"problem"`
 	Message string `json:"message"`
+	// IsSoftDeleted is set if a stream is missing because it was deleted.
+	IsSoftDeleted bool `json:"isSoftDeleted,omitempty"`
 }
 
 func newProblem(err error) problem {
@@ -217,5 +224,5 @@ func newProblem(err error) problem {
 	case errors.Is(err, eventstore.ErrStreamNotFound), errors.Is(err, eventstore.ErrEventNotFound), errors.Is(err, admin.ErrNotFound):
 		kind = "missing"
 	}
-	return problem{kind, truncate(err.Error(), maxName)}
+	return problem{Kind: kind, Message: truncate(err.Error(), maxText), IsSoftDeleted: errors.Is(err, errSoftDeleted)}
 }

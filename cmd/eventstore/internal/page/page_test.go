@@ -173,7 +173,7 @@ func TestOtherSitesAreRejected(t *testing.T) {
 		require.Contains(t, w.Header().Get("Content-Security-Policy"), "frame-ancestors 'none'")
 		require.Empty(t, w.Header().Get("Access-Control-Allow-Origin"))
 	}
-	require.Equal(t, http.StatusBadRequest, v.send("POST sign-in", "user", strings.Repeat("x", maxBody)).Code)
+	require.Equal(t, http.StatusBadRequest, v.send("POST sign-in", "user", strings.Repeat("x", MaxRequestBytes)).Code)
 }
 
 // Each request uses only the credentials of its session.

@@ -4,11 +4,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strconv"
 	"time"
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/admin"
+	"github.com/goeventstore/eventstore/internal/protocol/servertext"
 )
 
 // maxReasons limits how many distinct reasons for parking we list in a reply. We keep the most frequent reasons.
@@ -33,7 +35,7 @@ func (h *handler) reasons(ctx context.Context, q *request) (any, error) {
 	all, err := a.ParkedByReason(ctx, q.form.Get("stream"), q.form.Get("name"))
 	shown := []shownReason{}
 	for _, r := range all[:min(len(all), maxReasons)] {
-		shown = append(shown, shownReason{showReason(r.Reason), r.Count, r.Oldest.Number, r.Oldest.Added, r.Newest.Added})
+		shown = append(shown, shownReason{truncate(servertext.NackReason(r.Reason), maxText), r.Count, r.Oldest.Number, r.Oldest.Added, r.Newest.Added})
 	}
 	return map[string]any{"reasons": shown}, err
 }
@@ -74,6 +76,34 @@ func (q *request) checkConfirmedCount(n int64, done string) error {
 		return fmt.Errorf("nothing was %s because the number of parked messages is now %d instead of %s: review them and retry", done, n, confirmed)
 	}
 	return nil
+}
+
+// parkedActions says what the UI may offer to do with parked messages.
+type parkedActions struct {
+	ReplayAll  bool `json:"replayAll"`
+	ReplayUpTo bool `json:"replayUpTo"`
+	Discard    bool `json:"discard"`
+}
+
+// actions returns what the server can do with parked messages for this user.
+func (h *handler) actions(ctx context.Context, q *request) (any, error) {
+	a, err := h.admin(ctx, q)
+	if err != nil {
+		return nil, err
+	}
+	info, err := a.Info(ctx)
+	if err != nil {
+		return nil, err
+	}
+
+	// If the server does not name the user's groups, as without authentication, offer everything and let it decide.
+	groups := []string{"$admins"}
+	if user, err := a.CurrentUser(ctx); err == nil && q.user != "" {
+		groups = user.Groups
+	}
+	isAdmin := slices.Contains(groups, "$admins")
+	mayReplay := isAdmin || slices.Contains(groups, "$ops")
+	return parkedActions{ReplayAll: mayReplay, ReplayUpTo: mayReplay && info.IsAtLeast(20, 0, 0), Discard: isAdmin}, nil
 }
 
 // replay redelivers a group's parked messages. If the request has a "last" parameter, it stops after that message.

@@ -104,7 +104,7 @@ func TestPreviews(t *testing.T) {
 	text, err := json.Marshal(show(eventstore.ResolvedEvent{Event: &eventstore.Event{Number: math.MaxInt64, Type: long}}))
 	require.NoError(t, err)
 	require.Contains(t, string(text), `"number":"9223372036854775807","at":"9223372036854775807"`)
-	require.Less(t, len(text), 2*maxName)
+	require.Less(t, len(text), 2*maxText)
 }
 
 func TestALargeEventIsWholeOnlyAsADownload(t *testing.T) {
@@ -198,7 +198,7 @@ func TestReplayNeedsTheNumberThatTheUserSaw(t *testing.T) {
 		g = v.call("GET groups").Groups[0]
 		return g.Parked == "1" && g.Lag == 1
 	}, time.Minute, time.Millisecond)
-	require.Equal(t, "no paper", v.call("GET events", "stream", g.ParkedStream).Events[0].Reason)
+	require.Equal(t, "no paper", v.call("GET events", "stream", g.ParkedStream).Events[0].Reason.Text)
 
 	require.Equal(t, "denied", nobody.call("POST replay", "stream", stream, "name", name, "count", "1").Problem)
 	require.Contains(t, v.call("POST replay", "stream", stream, "name", name, "count", "2").Message, "is now 1 instead of 2")
@@ -207,4 +207,17 @@ func TestReplayNeedsTheNumberThatTheUserSaw(t *testing.T) {
 	m, err := sub.Recv(t.Context())
 	require.NoError(t, err)
 	require.Equal(t, parked.Event.ID, m.Event.ID)
+}
+
+func TestALinkHasTheWholeNameOfItsTarget(t *testing.T) {
+	name := strings.Repeat("n", 2*maxPreview)
+	shown := show(eventstore.ResolvedEvent{Event: &eventstore.Event{Stream: name, Type: "$>", Data: []byte("7@" + name)}})
+	require.Equal(t, name, shown.Stream)
+	require.Equal(t, &eventRef{name, 7}, shown.Target)
+}
+
+func TestACorrelationIDIsAStringOrANumber(t *testing.T) {
+	for value, want := range map[string]string{`"a "`: "a ", `42`: "42", `-1.50`: "-1.50", `null`: "", `true`: "", `[1]`: ""} {
+		require.Equal(t, want, correlationOf(&eventstore.Event{Metadata: []byte(`{"$correlationId": ` + value + `}`)}), value)
+	}
 }

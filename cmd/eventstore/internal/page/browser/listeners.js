@@ -38,6 +38,7 @@ module.exports = async function listeners({site, page, text, texts, until, see, 
   await append('sale-1048', 'placed', {}, 1, site.ListenersHTTP);
   await see('2 keys, 5 events');
   assert.equal((await keys()).length, 10);
+  assert.match(page.url(), /&whole=held/);
   assert.equal(await page.evaluate(() => document.activeElement.textContent), 'Show only the first 5 keys');
 
   const partition = await page.textContent('tr:has-text("sale-1048") td[data-title=Partition]');
@@ -54,6 +55,7 @@ module.exports = async function listeners({site, page, text, texts, until, see, 
   assert((await keys())[0].startsWith(`${hostile}longlong`));
   assert.match((await texts('.cause h3'))[0], /^<img .*\n(long)+l?o?n?…$/);
   assert.equal(await page.locator('main img').count(), 0);
+  assert.match(await text(), /The stored error is in the streams that begin with skipped-/);
   await look('listener-hostile');
   await go(() => click(`0@${hostile}`), 'Show in the stream');
 

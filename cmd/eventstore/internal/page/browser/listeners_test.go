@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -27,8 +26,6 @@ const (
 // stageListeners returns the page and the HTTP API of a server with the listeners that listeners.js visits.
 func stageListeners(t *testing.T, grpc bool) (web, api string) {
 	t.Helper()
-	_, err := os.ReadFile("listeners.js") // so that go test does not use a cached result after it has changed
-	require.NoError(t, err)
 	var age atomic.Int64 // of what is written
 	cfg := serverConfig(grpc)
 	cfg.Now = func() time.Time { return time.Now().Add(-time.Duration(age.Load())) }

@@ -3,8 +3,8 @@
 const assert = require('node:assert/strict');
 const {randomUUID} = require('node:crypto');
 const {readFile} = require('node:fs/promises');
-const {chromium} = require('playwright-core');
 const listeners = require('./listeners.js');
+const {actions, launch} = require('./tab.js');
 
 const settings = JSON.parse(process.argv[2]);
 const hostile = '<script>alert(1)</script>/ü?%#&\\u202e'; // as the page shows it
@@ -23,46 +23,7 @@ async function visit(browser, device, options) {
   page.on('dialog', dialog => problems.push(`a script has run: ${dialog.message()}`) && dialog.dismiss());
   page.on('request', request => [site.Page, site.Incidents, site.Listeners, site.Proxy, site.UnknownProxy].some(address => request.url().includes(new URL(address).origin)) || problems.push(`a request to ${request.url()}`));
 
-  const text = () => page.evaluate(() => document.querySelector('main').innerText);
-  const until = (condition, argument) => page.waitForFunction(condition, argument, {polling: 20});
-  const see = wanted => until(t => document.querySelector('main[aria-busy=false]')?.innerText.includes(t), wanted);
-  // go does something that shows another view, and waits for a text in it.
-  const go = async (action, wanted) => {
-    await page.evaluate(() => document.querySelector('main').ariaBusy = 'true');
-    await action();
-    await see(wanted);
-  };
-  const open = (hash, wanted) => go(() => page.evaluate(h => location.hash = h, hash), wanted);
-  // press moves the focus with Tab to the control that has a text, and presses Enter.
-  const press = async label => {
-    for (let i = 0; !await page.evaluate(l => document.activeElement.matches('a, button, summary') && document.activeElement.textContent.includes(l), label); i++) {
-      assert(i < 100, `Tab does not reach ${label}`);
-      await page.keyboard.press('Tab');
-    }
-    await page.keyboard.press('Enter');
-  };
-  const click = label => page.evaluate(l => [...document.querySelectorAll('a, button, summary')].find(e => e.textContent.includes(l)).click(), label);
-  const look = async name => {
-    assert(await page.evaluate(() => document.documentElement.scrollWidth) <= options.viewport.width, `${name} is wider than the screen`);
-    if (settings.shots) await page.screenshot({path: `${settings.shots}/${device}-${name}.png`, fullPage: await page.evaluate(() => document.body.scrollHeight < 2200 && !document.querySelector('dialog, .held:not([hidden])'))});
-  };
-  // loudest returns the text that has the largest font, if only one has it.
-  const loudest = () => page.evaluate(() => {
-    const size = e => parseFloat(getComputedStyle(e).fontSize);
-    const [first, second] = [...document.querySelectorAll('body *')].filter(e => e.innerText).sort((a, b) => size(b) - size(a));
-    return size(first) > size(second) && first.textContent;
-  });
-  const enter = async (selector, value, wanted) => {
-    await page.fill(selector, value);
-    await go(() => page.keyboard.press('Enter'), wanted);
-  };
-  const texts = selector => page.evaluate(s => [...document.querySelectorAll(s)].map(e => e.textContent), selector);
-  const signIn = async (user, password, wanted) => {
-    await page.keyboard.insertText(user);
-    await page.keyboard.press('Tab');
-    await page.keyboard.insertText(password);
-    await go(() => page.keyboard.press('Enter'), wanted);
-  };
+  const tab = actions(page, settings.shots && `${settings.shots}/${device}`);
   const append = async (stream, eventType, data, n = 1, server = site.HTTP) => {
     const reply = await fetch(`${server}/streams/${stream}`, {
       method: 'POST', headers: {'Content-Type': 'application/vnd.eventstore.events+json'},
@@ -74,10 +35,10 @@ async function visit(browser, device, options) {
   try {
     const elsewhere = settings.full ? [] : {desktop: [lookups, live], phone: [jumps, proxies]}[device]; // the fast lane takes these once
     for (const tour of [status, events, jumps, lookups, names, live, groups, proxies, listeners].filter(t => !elsewhere.includes(t))) {
-      await tour({device, site, page, text, texts, until, see, go, open, press, click, enter, look, loudest, signIn, append});
+      await tour({...tab, device, site, append});
     }
   } catch (error) {
-    problems.push(`${error.stack}\nThe page shows:\n${(await text()).slice(0, 2000)}`);
+    problems.push(`${error.stack}\nThe page shows:\n${(await tab.text()).slice(0, 2000)}`);
   }
   return problems.map(problem => `${device}: ${problem}`);
 }
@@ -294,13 +255,15 @@ async function groups({device, page, text, texts, until, see, go, open, press, c
   await press('Discard 1 message');
   await see('4 messages, oldest first.');
   await click('#2');
-  await see('Replay up to here…');
+  await see('Discard up to here…');
   assert.doesNotMatch(await text(), /this message…/);
-  await click('Replay up to here…');
-  await see('Replay 2 messages?');
-  await look('question');
-  await press('Replay 2 messages');
-  await see(device === 'phone' ? '2 messages, oldest first.' : 'servers before 20.6 can only replay all');
+  if (device === 'phone') { // the server of the desktop can replay only all messages
+    await page.click('[open] button:text("Replay up to here…")');
+    await see('Replay 2 messages?');
+    await look('question');
+    await press('Replay 2 messages');
+    await see('2 messages, oldest first.');
+  }
   await click('Replay all…');
   await see('This includes every parked message.');
   await press(`Replay ${device === 'phone' ? 2 : 4} messages`);
@@ -369,10 +332,7 @@ async function proxies({site, page, see, go, click, signIn, look}) {
 }
 
 async function main() {
-  const browser = await chromium.launch({
-    executablePath: settings.chromium,
-    args: ['--disable-gpu', '--host-resolver-rules=MAP *.example 127.0.0.1, MAP * ~NOTFOUND, EXCLUDE 127.0.0.1'], // Chromium itself reaches no other host
-  });
+  const browser = await launch(settings.chromium);
   const problems = await Promise.all([
     visit(browser, 'desktop', {viewport: {width: 1200, height: 760}, colorScheme: 'light', timezoneId: 'UTC'}),
     visit(browser, 'phone', {viewport: {width: 375, height: 740}, colorScheme: 'dark', hasTouch: true, timezoneId: 'Asia/Kolkata'}),

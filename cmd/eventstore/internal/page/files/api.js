@@ -1,7 +1,12 @@
-// Calls the routes of the Go handler.
-import {fill, query} from './dom.js';
+// Calls the routes of the Go handler, watches for outages, and changes the address of the page.
+import {fill, query, url} from './dom.js';
 
-// Problem is a failure that the handler has reported. kind is login, denied, missing, deleted or failed.
+const maxQuery = 200_000; // characters of the escaped parameters of a call; the handler accepts a little more
+const watchPause = 1000; // milliseconds between two checks of the connection
+const watchTimeout = 2000; // milliseconds for one check, in which the handler waits up to 1500 for the server
+const notResponding = 'The web UI server is not responding.';
+
+// Problem is a failure of a call. kind is login, denied, missing, deleted, failed, or down during an outage.
 export class Problem extends Error {
   constructor(kind, message) {
     super(message);
@@ -14,10 +19,30 @@ const keyName = 'key' + location.pathname.slice(1);
 export const sessionKey = () => localStorage.getItem(keyName);
 export const setSessionKey = key => key ? localStorage.setItem(keyName, key) : localStorage.removeItem(keyName);
 
-async function call(route, options) {
+// connection is aborted while the server or the handler cannot be reached. Its reason is a Problem.
+let connection = new AbortController();
+
+// These routes work without a connection to the server. The status then shows the nodes of a cluster that has no
+// leader.
+const needsNoConnection = ['connection', 'session', 'sign-out', 'status'];
+
+async function call(method, route, params, signal) {
+  const text = query(params).toString();
+  if (text.length > maxQuery) {
+    throw new Problem('failed', `The name is too long: the request has ${text.length} characters, and the limit is ${maxQuery}. Use the CLI.`);
+  }
+
+  const signals = signal ? [signal] : [];
+  if (!needsNoConnection.includes(route)) {
+    connection.signal.throwIfAborted();
+    if (method === 'GET') signals.push(connection.signal); // the user needs the outcome of a change that was sent
+  }
+
   const key = sessionKey();
-  const reply = await fetch('api/' + route, {...options, headers: {'Eventstore-Page-Key': key ?? 'none'}}).catch(error => {
-    throw options.signal?.aborted ? error : new Problem('failed', 'The web UI server is not responding.');
+  const options = {method, signal: AbortSignal.any(signals), headers: {'Eventstore-Page-Key': key ?? 'none'}};
+  const sending = method === 'GET' ? fetch(`api/${route}?${text}`, options) : fetch(`api/${route}`, {...options, body: query(params)});
+  const reply = await sending.catch(error => {
+    throw options.signal.aborted ? error : new Problem('down', notResponding);
   });
   if (!reply.ok) {
     const isText = reply.headers.get('Content-Type')?.startsWith('text/plain'); // a proxy sends a page of HTML
@@ -26,26 +51,74 @@ async function call(route, options) {
   if (reply.headers.get('Content-Type') !== 'application/json') return reply.blob();
   const result = await reply.json();
   if (result.problem === 'login' && key === sessionKey()) setSessionKey('');
-  if (result.problem) throw new Problem(result.problem, result.message);
+  if (result.problem) throw Object.assign(new Problem(result.problem, result.message), {isSoftDeleted: result.isSoftDeleted});
   return result;
 }
 
-export const get = (route, params, signal) => call(`${route}?${query(params)}`, {signal});
-export const post = (route, params = {}) => call(route, {method: 'POST', body: query(params)});
+export const get = (route, params, signal) => call('GET', route, params, signal);
+export const post = (route, params = {}) => call('POST', route, params);
 
 // unless returns a handler for catch that turns these kinds of problems into a result such as {missing: true}.
 export const unless = (...kinds) => error => {
   if (!kinds.includes(error.kind)) throw error;
-  return {[error.kind]: true};
+  return {[error.kind]: true, isSoftDeleted: error.isSoftDeleted};
 };
+
+// oneAtATime returns a listener that does nothing while its previous call is still running, as after a double click.
+export function oneAtATime(action) {
+  let isRunning = false;
+  return async (...args) => {
+    if (isRunning) return;
+    isRunning = true;
+    try {
+      await action(...args);
+    } finally {
+      isRunning = false;
+    }
+  };
+}
 
 // reload shows the view of the present URL again.
 export const reload = () => dispatchEvent(new Event('reload'));
 
-// repeat calls step after each pause until the signal ends, but not while the tab is hidden. It shows failures in status.
+// go shows the view of an address such as #all. Browsers do nothing if that is the present address, so it then reloads.
+export function go(address) {
+  if (new URL(address, location).href === location.href) reload();
+  else location.hash = address;
+}
+
+// present returns the name and the parameters of the view that the address names.
+export function present() {
+  const [, path, search] = location.hash.match(/^#?([^?]*)\??(.*)$/s);
+  return {name: path || 'status', search: new URLSearchParams(search)};
+}
+
+let entered; // the address of the view that is shown or loading
+
+// enter is called when a view begins to load. From then on, remember changes the address of that view.
+export function enter() {
+  entered = location.hash;
+}
+
+// remember changes parameters in the address, so that it names what is on screen. It does not load the view again.
+export function remember(changes) {
+  if (location.hash !== entered) return; // the user has left, and the browser has not sent its event yet
+
+  const {name, search} = present();
+  const kept = Object.fromEntries([...search.keys()].map(key => [key, search.getAll(key)]));
+  const address = url(name, {...kept, ...changes});
+  if (address === url(name, kept)) return;
+  history.replaceState(null, '', address);
+  entered = location.hash;
+}
+
+const sleep = pause => new Promise(resolve => setTimeout(resolve, pause));
+
+// repeat calls step after each pause until the signal ends, but not while the tab is hidden. It shows failures in
+// status.
 export async function repeat(pause, signal, status, step) {
   for (;;) {
-    await new Promise(resolve => setTimeout(resolve, pause));
+    await sleep(pause);
     if (signal.aborted) return;
     if (document.hidden) continue;
     try {
@@ -53,8 +126,29 @@ export async function repeat(pause, signal, status, step) {
       fill(status);
     } catch (error) {
       if (signal.aborted) return;
-      if (['login', 'denied', 'deleted'].includes(error.kind)) return reload();
-      fill(status, `Could not refresh: ${error.message}`);
+      if (['login', 'denied', 'deleted', 'missing'].includes(error.kind)) return reload();
+      fill(status, error.kind !== 'down' && `Could not refresh: ${error.message}`); // watchConnection reports an outage
     }
+  }
+}
+
+// watchConnection checks the connection for as long as the page is open. It passes the text of an outage, or undefined,
+// to report. It calls reconnected when the server is reached after a loss or through a new connection, because it may
+// then have other events.
+export async function watchConnection(report, reconnected) {
+  for (let lastID; ; await sleep(watchPause)) {
+    if (document.hidden) continue;
+
+    const {id, outage, isLost} = await get('connection', {}, AbortSignal.timeout(watchTimeout))
+      .catch(error => ({outage: error instanceof Problem ? error.message : notResponding, isLost: error.kind === 'down'}));
+    report(outage);
+    if (isLost) connection.abort(new Problem('down', 'The server cannot be reached.'));
+    if (!id) continue;
+
+    const wasLost = connection.signal.aborted;
+    const isAnother = lastID !== undefined && id !== lastID;
+    if (wasLost) connection = new AbortController();
+    if (wasLost || isAnother) reconnected();
+    lastID = id;
   }
 }

@@ -1,22 +1,27 @@
-// Shows the view that the URL names after its #, and signs people in and out.
-import {get, post, Problem, reload, setSessionKey} from './api.js';
+// Shows the view that the URL names after its #, and signs people in and out. For all views, it reports outages and
+// failures, and keeps the opened events in the URL.
+import {enter, get, go, oneAtATime, post, present, Problem, reload, remember, repeat, sessionKey, setSessionKey, watchConnection} from './api.js';
 import {correlation} from './correlation.js';
-import {fill, h, heading, note} from './dom.js';
+import {fill, h, heading, note, textbox, url} from './dom.js';
 import {group, groups} from './groups.js';
+import {isIndex, reopen} from './list.js';
 import {listener} from './listener.js';
 import {listeners, status} from './status.js';
 import {all, event, stream, streams} from './streams.js';
 
+const retryPause = 2000; // milliseconds after which a view that has failed is loaded again
+
 const views = new Map(Object.entries({status, streams, stream, all, event, correlation, groups, group, listeners, listener}));
 const main = document.querySelector('main');
+const account = document.getElementById('account');
 let leaving = new AbortController();
+let shownKey = sessionKey(); // the session whose data is on screen
 
 function signInForm(reason) {
   const status = h('p.error', {role: 'alert'});
-  const submit = async event => {
-    event.preventDefault();
+  const send = oneAtATime(async form => {
     try {
-      setSessionKey((await post('sign-in', Object.fromEntries(new FormData(event.target)))).key);
+      setSessionKey((await post('sign-in', Object.fromEntries(new FormData(form)))).key);
       await get('session', {}).catch(error => {
         throw error.kind !== 'login' ? error : new Problem('failed', 'The session cookie did not reach the server. Allow cookies for this site, and make sure that any proxy forwards them.');
       });
@@ -24,6 +29,10 @@ function signInForm(reason) {
     } catch (error) {
       fill(status, error.kind === 'login' ? 'Incorrect user name or password.' : error.message);
     }
+  });
+  const submit = event => {
+    event.preventDefault();
+    send(event.target);
   };
   return h('form.card.sign-in', {submit}, h('h1', null, 'Sign in'), h('p.muted', null, reason),
     h('label', null, 'User', h('input', {name: 'user', required: true, autocomplete: 'username', autocapitalize: 'off'})),
@@ -36,25 +45,47 @@ function signIn() {
   show(signInForm('Use your credentials for the server.'));
 }
 
-function showAccount(user) {
-  const signOut = () => post('sign-out').catch(() => {}).then(() => { // without the key, the session is of no use
-    setSessionKey('');
-    reload();
-  });
-  fill(document.getElementById('account'), user && h('bdi', null, user),
-    h('button.plain', {click: user ? signOut : signIn}, user ? 'Sign out' : 'Sign in'));
+function signOut() {
+  post('sign-out').catch(() => {}); // without the key, the session is of no use
+  setSessionKey('');
+  reload();
 }
 
-function failure(error, user) {
+function showAccount(user) {
+  fill(account, user && h('bdi', null, user), h('button.plain', {click: user ? signOut : signIn}, user ? 'Sign out' : 'Sign in'));
+}
+
+// neededRight says what a view requires, and offers what works without it.
+function neededRight(name, params) {
+  if (['group', 'groups'].includes(name)) return note('This view needs a user whom the server allows to see its groups, such as one in $ops or $admins.');
+
+  const read = {stream: params.name, all: '$all', streams: '$all'}[name] ?? params.stream ?? '$all';
+  if (read !== '$all' && !isIndex(read)) return note('This view needs the right to read the stream ', h('bdi', null, read), ', which its ACL or the default ACL grants as $r.');
+
+  const input = textbox({required: true, 'aria-label': 'Stream name', placeholder: 'Stream name'});
+  const submit = event => {
+    event.preventDefault();
+    go(url('stream', {name: input.value}));
+  };
+  return [
+    note('This view needs the right to read $all, which by default only $admins have. Without it, you can open a stream by its name.'),
+    h('form.filters.single', {submit}, input, h('button', null, 'Open stream')),
+  ];
+}
+
+function failure(error, user, name, params) {
   if (!(error instanceof Problem)) console.error(error);
   switch (error.kind) {
     case 'login':
       showAccount('');
       return signInForm(user === '' ? 'Use your credentials for the server.' : 'Your session has ended.');
     case 'denied':
-      return user ? [heading('', 'Access denied'), note(`The user ${user} is not allowed to see this.`)] : signInForm('Use your credentials for the server.');
+      if (!user) return [signInForm('Use your credentials for the server.'), h('div.needed', null, neededRight(name, params))];
+      return [heading('', 'Access denied'), note(`The user ${user} is not allowed to see this.`), neededRight(name, params)];
     case 'deleted':
       return [heading('', 'Deleted'), note('This stream has been permanently deleted.')];
+    case 'down':
+      return [heading('', 'No connection'), note(error.message, ' This view loads by itself when the outage ends.')];
   }
   return [heading('', error.kind === 'missing' ? 'Not found' : 'Request failed'), note(error.message), h('button', {click: reload}, 'Retry')];
 }
@@ -67,27 +98,70 @@ function show(content) {
   main.querySelector('.target')?.scrollIntoView({block: 'nearest'});
 }
 
-async function route() {
+// route loads the view of the address. If it is given the failure that is on screen, it changes nothing until the
+// outcome is another one.
+async function route(shownFailure) {
   leaving.abort();
   const {signal} = leaving = new AbortController();
-  const [, path, search] = location.hash.match(/^#?([^?]*)\??(.*)$/s);
-  const name = path || 'status';
+  enter();
+  const {name, search} = present();
+  const params = Object.fromEntries(search);
   const section = {stream: 'streams', group: 'groups', listener: 'listeners'}[name] ?? name;
   for (const a of document.querySelectorAll('header nav a')) a.ariaCurrent = a.hash === '#' + section ? 'page' : null;
-  main.ariaBusy = 'true';
-  let user, content;
+
+  if (shownKey !== sessionKey()) {
+    shownKey = sessionKey();
+    fill(main);
+    fill(account);
+    document.title = 'eventstore';
+  }
+  if (!shownFailure) main.ariaBusy = 'true';
+
+  let user;
   try {
     const session = await get('session', {}, signal);
+    user = session.user;
     fill(document.getElementById('server'), session.server);
-    showAccount(user = session.user);
+    if (!shownFailure || !account.firstChild) showAccount(user);
     if (!views.has(name)) throw new Problem('missing', `There is no view named ${name}.`);
-    content = await views.get(name)(Object.fromEntries(new URLSearchParams(search)), signal, text => fill(main, note(text)));
+
+    const progress = text => shownFailure || signal.aborted || fill(main, note(text));
+    const content = h('div', null, await views.get(name)(params, signal, progress));
+    await reopen(content, search.getAll('open'), signal);
+    signal.throwIfAborted();
+    show([...content.childNodes]);
+    main.querySelector('[open]')?.scrollIntoView({block: 'nearest'});
   } catch (error) {
-    if (!signal.aborted) content = failure(error, user);
+    if (signal.aborted) return;
+    if (error.message !== shownFailure?.message) show(failure(error, user, name, params));
+    // A server that has just started may not have loaded its groups yet, so what is missing is tried again too.
+    if (['down', 'failed', 'missing'].includes(error.kind)) repeat(retryPause, signal, h('p'), () => route(error));
   }
-  if (!signal.aborted) show(content);
 }
 
-for (const type of ['hashchange', 'reload', 'storage']) addEventListener(type, route); // storage: another tab signs in or out
+// rememberOpened puts the opened events into the address. While a view loads, the address is not that of what is on
+// screen.
+function rememberOpened() {
+  const isView = main.ariaBusy === 'false' && main.querySelector('.events, [data-open]');
+  if (isView) remember({open: [...main.querySelectorAll('[open][data-open]')].map(opened => opened.dataset.open)});
+}
+
+// followLink makes a link to the present address load its view again.
+function followLink(event) {
+  const isPlain = !event.ctrlKey && !event.metaKey && !event.shiftKey;
+  if (isPlain && event.target.closest('a')?.href === location.href) reload();
+}
+
+function showOutage(text) {
+  const banner = document.getElementById('outage');
+  const whole = text ? `${text} What you see may be out of date. This page recovers by itself.` : '';
+  if (banner.textContent !== whole) fill(banner, whole); // a screen reader announces each change
+}
+
+// The event storage means that another tab has signed in or out.
+for (const type of ['hashchange', 'reload', 'storage']) addEventListener(type, () => route());
 addEventListener('sign-in', signIn);
+addEventListener('click', followLink);
+new MutationObserver(rememberOpened).observe(main, {subtree: true, childList: true, attributeFilter: ['open']});
+watchConnection(showOutage, () => main.querySelector('.sign-in') || reload());
 route();

@@ -1,18 +1,19 @@
 // The view of the events with one correlation id.
-import {get, unless} from './api.js';
-import {count, fill, h, heading, link, note, number, refill, streamLink, textbox, url} from './dom.js';
-import {row, rows} from './event.js';
+import {get, go, oneAtATime, remember, unless} from './api.js';
+import {count, fill, h, heading, link, note, number, streamLink, textbox, url} from './dom.js';
 import {findPosition} from './jump.js';
+import {emptyList, rows, showRows} from './list.js';
 import {time} from './time.js';
 
 const maxFound = 1000; // after so many events, a lookup offers no further search
+const maxSteps = 100; // how often an address can make a lookup search further back
 
 export async function correlation(params, signal, progress) {
   const {id, at} = params;
   const input = textbox({value: id, required: true, 'aria-label': 'Correlation ID', placeholder: 'Correlation ID'});
   const submit = event => {
     event.preventDefault();
-    location.hash = url('correlation', {id: input.value.trim()});
+    go(url('correlation', {id: input.value}));
   };
   return [
     id ? heading('Correlation ID', id) : heading('', 'Correlation'),
@@ -25,9 +26,14 @@ export async function correlation(params, signal, progress) {
 async function around({id, stream, at}, signal, progress) {
   let limited;
   if (stream !== '$all') {
-    const found = await findPosition(stream, at, signal, progress).catch(unless('denied'));
-    if (found.denied) limited = note('You are not allowed to read $all, so this list has only the events of ', streamLink(stream), '.');
-    else history.replaceState(null, '', url('correlation', {id, stream: stream = '$all', at: at = found}));
+    const found = await findPosition({list: '$all', stream, at}, signal, progress).catch(unless('denied'));
+    if (found.denied) {
+      limited = note('You are not allowed to read $all, so this list has only the events of ', streamLink(stream), '.');
+    } else {
+      stream = '$all';
+      at = found;
+      remember({stream, at});
+    }
   }
   const {events, searched, complete} = await get('correlation', {id, stream, at}, signal);
   return [
@@ -39,31 +45,47 @@ async function around({id, stream, at}, signal, progress) {
 
 // lookUp reads two sources backward. $bc-ID has events of any age, but its projection may be stopped or behind. So the
 // end of $all is searched too.
-async function lookUp({id}, signal) {
-  const log = {stream: '$all', correlation: id, events: [], searched: 0};
-  const links = {stream: '$bc-' + id, events: [], searched: 0};
-  const result = h('div');
+async function lookUp({id, steps}, signal, progress) {
+  let log = {stream: '$all', correlation: id, events: [], searched: 0};
+  let links = {stream: '$bc-' + id, events: [], searched: 0};
+  let searches = 0;
+  const [list, summary] = [emptyList(), h('div')];
   const status = h('p.error', {role: 'alert'});
-  const read = async source => {
-    if (source.end) return;
+  const further = h('button', {click: oneAtATime(() => search().then(() => fill(status), error => signal.aborted || fill(status, error.message)))}, 'Search further back');
+
+  async function read(source) {
+    if (source.end) return source;
     const {stream, correlation, next: from} = source;
     const page = await get('events', {stream, correlation, from}, signal).catch(unless('missing', 'denied', 'deleted'));
-    if (source.next !== from) return; // the button was pressed twice
-    Object.assign(source, page, page.events ? {events: [...source.events, ...page.events], searched: source.searched + page.searched} : {end: true});
-  };
-  const search = async () => {
-    await Promise.all([read(log), read(links)]);
+    if (!page.events) return {...source, ...page, end: true};
+    return {...source, ...page, events: [...source.events, ...page.events], searched: source.searched + page.searched};
+  }
+
+  async function search() {
+    [log, links] = await Promise.all([read(log), read(links)]);
+    searches++;
     const name = e => `${(e.target ?? e).number}@${(e.target ?? e).stream}`;
     const inLog = new Set(log.events.map(name));
-    const found = [...log.events.map(e => row('$all', e)), ...links.events.filter(e => !inLog.has(name(e))).map(e => row(links.stream, e))];
-    const further = () => search().then(() => fill(status), error => signal.aborted || fill(status, error.message));
-    refill(result,
-      found.length > 0 ? h('div.card.events', null, found.reverse()) : note(log.denied && links.denied ? 'Nothing could be searched.' : 'No event with this ID was found.'),
-      h('p.foot', {role: 'status'}, found.length > 0 && `${count(found.length, 'event')}, oldest first. `, extent(log, links)),
-      !(log.end && links.end) && found.length < maxFound && h('nav.pages', null, h('button', {click: further}, 'Search further back')));
-  };
+    const found = [...log.events.map(e => ['$all', e]), ...links.events.filter(e => !inLog.has(name(e))).map(e => [links.stream, e])];
+    const isSearched = !log.denied || !links.denied;
+    const isWhole = log.end && !log.denied;
+    const nothing = isWhole ? 'No event with this ID was found.' : 'No event with this ID was found in what could be searched so far.';
+
+    showRows(list, found.reverse());
+    fill(summary,
+      found.length === 0 && note(isSearched ? nothing : 'Nothing could be searched.'),
+      h('p.foot', {role: 'status'}, found.length > 0 && `${count(found.length, 'event')}, oldest first. `, extent(log, links)));
+    const isDone = log.end && links.end;
+    further.hidden = isDone || found.length >= maxFound;
+    if (searches > 1) remember({steps: searches});
+  }
+
   await search();
-  return [result, status];
+  while (searches < Math.min(steps, maxSteps) && !further.hidden) {
+    progress(`Searching: ${count(log.searched, 'event')} so far.`);
+    await search();
+  }
+  return [list, summary, h('nav.pages', null, further), status];
 }
 
 // extent says how far a lookup has looked.

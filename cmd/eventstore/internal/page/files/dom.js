@@ -35,25 +35,39 @@ export function h(name, attributes, ...children) {
   return fill(element, children);
 }
 
-// query returns the parameters that have a value, escaped for a URL.
-export const query = params => new URLSearchParams(Object.entries(params).filter(([, value]) => value));
+// query returns the parameters that have a value, escaped for a URL. An array repeats its parameter.
+export const query = params =>
+  new URLSearchParams(Object.entries(params).flatMap(([key, values]) => [values].flat().filter(Boolean).map(value => [key, value])));
+
+const maxShownName = 200; // characters
+
+// wholeName shows the spaces at the ends of a name, which would otherwise look like another name.
+export const wholeName = name => name.replace(/^ +|(?<! ) +$/g, spaces => '␣'.repeat(spaces.length));
+
+// shortName is for a name that links to a view with its wholeName.
+export function shortName(name) {
+  const characters = [...wholeName(name)];
+  if (characters.length > maxShownName) characters.splice(maxShownName - 20, characters.length - maxShownName, '…');
+  return characters.join('');
+}
 
 export const url = (view, params = {}) => `#${view}?${query(params)}`.replace(/\?$/, '');
 export const link = (text, view, params) => h('a', {href: url(view, params)}, text);
-export const streamLink = name => link(name, 'stream', {name});
+export const streamLink = name => link(shortName(name), 'stream', {name});
 export const checkpointLink = ({stream, checkpoint}) =>
   !checkpoint ? 'none' : !stream ? checkpoint : link(checkpoint, 'stream', {name: stream, at: checkpoint, system: stream === '$all' && 1});
 export const fact = (title, ...value) => h('div', null, h('dt', null, title), h('dd', null, value));
 export const tile = (title, value, ...more) => h('div.card', null, h('p.kind', null, title), h('p.value', null, value), more);
+export const badge = text => h('span.verdict.bad', null, text);
 export const note = (...children) => h('p.note', null, children);
 export const checkbox = (label, attributes) => h('label.check', null, h('input', {type: 'checkbox', ...attributes}), label);
 export const textbox = attributes => h('input', {type: 'search', autocapitalize: 'off', autocomplete: 'off', spellcheck: 'false', ...attributes});
 
 export const heading = (kind, title, ...tools) =>
-  h('div.heading', null, h('div', null, kind && h('p.kind', null, kind), h('h1', {tabindex: -1}, title)), h('div.tools', null, tools));
+  h('div.heading', null, h('div', null, kind && h('p.kind', null, kind), h('h1', {tabindex: -1}, wholeName(title))), h('div.tools', null, tools));
 
-// table returns a table. A title that begins with a space is that of a column of numbers. On a phone, each row is a block
-// whose cells have their titles as labels.
+// table returns a table. A title that begins with a space is that of a column of numbers. On a phone, each row is a
+// block whose cells have their titles as labels.
 export function table(titles, rows) {
   const cell = (tag, content, i) => h(titles[i].startsWith(' ') ? tag + '.number' : tag, {'data-title': titles[i].trim()}, content);
   return h('table.card', null,

@@ -1,10 +1,11 @@
 // Shows one event: as a row of a list, and with all its fields.
-import {get} from './api.js';
-import {fill, h, link, note, size, streamLink} from './dom.js';
+import {get, oneAtATime} from './api.js';
+import {fill, h, link, note, shortName, size, streamLink} from './dom.js';
 import {time} from './time.js';
 
 const tokens = /"(?:[^"\\]|\\.)*"?|\{\s*\}|\[\s*\]|[{}[\],:]|[^\s"{}[\],:]+/g;
 const maxIndent = 20;
+const maxGist = 300; // characters of the data or the reason in a row, which is more than fit
 
 // layOut indents JSON, which may be cut off. It does not parse it, because that would round large numbers.
 function layOut(text) {
@@ -22,11 +23,11 @@ function layOut(text) {
   });
 }
 
-// part shows the data or the metadata of an event that was read from a stream.
+// part shows the data, the metadata or the reason for parking of an event that was read from a stream.
 export function part(stream, e, name, title) {
   const {kind, text, cut, size: bytes} = e[name];
   const status = h('p.error', {role: 'alert'});
-  const save = async () => {
+  const save = oneAtATime(async () => {
     try {
       const href = URL.createObjectURL(await get('download', {stream, at: e.at, part: name}));
       h('a', {href, download: `${e.id}-${name}.${{json: 'json', text: 'txt', binary: 'bin'}[kind]}`}).click();
@@ -34,14 +35,14 @@ export function part(stream, e, name, title) {
     } catch (error) {
       fill(status, error.message);
     }
-  };
+  });
   return h('section', null,
     h('div.caption', null, h('h3', null, title), h('span', null, size(bytes), cut && ', only the beginning is shown'),
       bytes > 0 && h('button.plain', {click: save, 'aria-label': `Download ${name}`}, 'Download')),
     status, bytes > 0 && h(`pre.${kind}`, {tabindex: 0}, kind === 'json' ? layOut(text) : text));
 }
 
-const eventLink = p => link(`${p.number}@${p.stream}`, 'event', {stream: p.stream, at: p.number});
+const eventLink = p => link(`${p.number}@${shortName(p.stream)}`, 'event', {stream: p.stream, at: p.number});
 
 // fields shows everything about an event that was read from a stream.
 export function fields(stream, e) {
@@ -50,6 +51,7 @@ export function fields(stream, e) {
   return h('div.fields', null,
     h('div', null,
       e.target && !inAll && note('The target of this link has been deleted, or you are not allowed to read it.'),
+      e.reason && part(stream, e, 'reason', 'Reason for parking'),
       part(stream, e, 'data', 'Data'), e.metadata.size > 0 && part(stream, e, 'metadata', 'Metadata')),
     h('dl', null,
       field('Stream', streamLink(e.stream)),
@@ -58,25 +60,25 @@ export function fields(stream, e) {
       e.link && field('Link', eventLink(e.link)),
       e.target && field('Target', eventLink(e.target)),
       e.correlation && field('Correlation ID',
-        link(e.correlation, 'correlation', {id: e.correlation, ...inAll ? {stream, at: e.at} : {stream: e.stream, at: e.number}})),
+        link(shortName(e.correlation), 'correlation', {id: e.correlation, ...inAll ? {stream, at: e.at} : {stream: e.stream, at: e.number}})),
       field('Event ID', e.id),
       field('Created', time(e.created), h('br'), e.created)));
 }
 
-// row shows an event in one line, which opens. The fields are built when it opens for the first time. tools are
-// shown above them.
-export function row(stream, e, tools = '') {
+// openName is what the address of the page calls an opened event.
+export const openName = (stream, e) => `${e.at}@${stream}`;
+
+// row shows an event in one line, which opens. The fields are built when it opens for the first time.
+export function row(stream, e) {
   const isDead = e.target && stream !== '$all';
   const place = isDead ? e.target : e;
-  const gist = e.data.kind === 'binary' ? `binary, ${size(e.data.size)}` : e.data.text.slice(0, 160);
-  const details = h('details', {'data-at': e.at},
+  const gist = e.data.kind === 'binary' ? `binary, ${size(e.data.size)}` : e.data.text.slice(0, maxGist);
+  const details = h('details', {'data-at': e.at, 'data-open': openName(stream, e), 'data-id': e.id},
     h('summary', null,
-      h('span.place', null, place.stream !== stream && h('bdi', null, place.stream), h('span.muted', null, `#${place.number}`)),
+      h('span.place', null, place.stream !== stream && h('bdi', null, shortName(place.stream)), h('span.muted', null, `#${place.number}`)),
       h('span.type', null, isDead ? 'dead link' : e.type),
-      e.reason ? h('span.reason', null, e.reason) : h('span.gist', null, gist),
+      e.reason ? h('span.reason', null, e.reason.text.slice(0, maxGist)) : h('span.gist', null, gist),
       time(e.created)));
-  details.addEventListener('toggle', () => details.append(tools, fields(stream, e)), {once: true});
+  details.addEventListener('toggle', () => details.append(fields(stream, e)), {once: true});
   return details;
 }
-
-export const rows = (stream, events) => h('div.card.events', null, events.map(e => row(stream, e)));

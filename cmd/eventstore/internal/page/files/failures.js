@@ -1,4 +1,5 @@
 // What a listener has not handled: its own error, its held keys and their partitions, and its skipped and parked events.
+import {present, remember} from './api.js';
 import {count, h, link, note, number, refill, table, url} from './dom.js';
 import {age} from './time.js';
 
@@ -6,6 +7,7 @@ const titles = {held: 'Held keys', skipped: 'Skipped events', parked: 'Parked ev
 const firstRows = 5; // errors of a section, and rows of an error, until the user asks for all
 
 const eventLink = ({name, place}) => place ? link(name, 'event', {stream: place.stream, at: place.number}) : h('bdi', null, name);
+const recordsLink = l => link(l.failureStream, 'streams', {search: l.failureStream});
 const heldKeys = l => l.causes.filter(c => c.kind === 'held').flatMap(c => c.failed);
 
 // amount says how many keys and events a list of failures has. Only held ones have keys.
@@ -29,14 +31,14 @@ function rows(failed, now) {
 function unread(l) {
   if (l.unread === 'denied') return note('You are not allowed to read the records of its held, skipped or parked events, so those may be missing here.');
   return l.unread && note('Only a part of its held, skipped or parked events was read, so there can be more than this page shows. ',
-    'Their records are in streams that begin with ', link(l.failureStream, 'streams', {search: l.failureStream}), '.');
+    'Their records are in streams that begin with ', recordsLink(l), '.');
 }
 
 // failuresPart returns the element for the view of a listener, and a function that updates it. With a partition, it lists only
 // the held keys of that one.
 export function failuresPart({stream, partition}) {
   const element = h('div');
-  const opened = new Set(); // the lists that the user wants to see whole
+  const opened = new Set(present().search.getAll('whole')); // the lists that the user wants to see whole
   let l;
 
   // shortened returns the first items of a list, and a button for all of them.
@@ -45,6 +47,7 @@ export function failuresPart({stream, partition}) {
     const isOpen = opened.has(id);
     const click = () => {
       if (!opened.delete(id)) opened.add(id);
+      remember({whole: [...opened]});
       update(l);
     };
     return [isOpen ? items : items.slice(0, firstRows), h('p.foot', {'data-at': id},
@@ -54,7 +57,8 @@ export function failuresPart({stream, partition}) {
   function cause({kind, error, failed}) {
     const [some, button] = shortened(`${kind} ${error}`, failed, kind === 'held' ? 'keys' : 'events');
     return h('section.card.cause', null,
-      h('div', null, h('h3', null, error || 'No error given'), h('p', null, amount(failed, l.unread))), rows(some, l.time), button);
+      h('div', null, h('h3', null, error || 'No error given'), h('p', null, amount(failed, l.unread))), rows(some, l.time), button,
+      error.endsWith('…') && h('p.foot', null, 'The stored error is in the streams that begin with ', recordsLink(l), '.'));
   }
 
   function section(kind) {

@@ -46,7 +46,8 @@ function consumers({consumers, connections = []}) {
   ];
 }
 
-// verdictLine shows what the status view says about a group. The check can take seconds, so the view does not wait for it.
+// verdictLine shows what the status view says about a group. The check can take seconds, so the view does not wait for
+// it.
 function verdictLine({stream, name}, signal) {
   const line = h('div', null, note('Checking the group…'));
   const update = async () => {

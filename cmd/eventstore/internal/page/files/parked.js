@@ -1,7 +1,7 @@
 // The parked messages of a group: their reasons, their list, and replaying or discarding them.
-import {get, post, unless} from './api.js';
+import {get, oneAtATime, post, unless} from './api.js';
 import {count, fill, h, link, note, number, refill, table} from './dom.js';
-import {row} from './event.js';
+import {emptyList, showRows} from './list.js';
 import {time} from './time.js';
 
 const actions = {
@@ -17,7 +17,8 @@ function scope({count, all}) {
 
 // ask shows a question, and resolves to whether the user agrees.
 function ask(title, text, yes, style) {
-  const answer = value => ({click: () => dialog.close(value)});
+  // The second click of a double click can land on a button of the dialog that the first one has opened.
+  const answer = value => ({click: event => event.detail > 1 || dialog.close(value)});
   const dialog = h('dialog.card', {'aria-labelledby': 'question'}, h('h2', {id: 'question'}, title), h('p', null, text),
     h('div.tools', null, h('button', answer(''), 'Cancel'), h(`button.${style}`, answer('yes'), yes)));
   document.querySelector('main').append(dialog);
@@ -31,19 +32,20 @@ function ask(title, text, yes, style) {
 // parkedPart returns the elements for the view of a group, and a function that updates them for the state of the group.
 // The list begins at the checkpoint from. changed is called after a replay or a discard.
 export function parkedPart({stream, name, from = 'start'}, signal, changed) {
-  const content = h('div');
+  const [above, list, below] = [h('div'), emptyList(), h('div')];
   const outcome = h('p.note', {role: 'status', tabindex: -1});
   const button = (route, text, last, tag = 'button') => h(tag, {click: () => act(route, last)}, `${actions[route].verb} ${text}…`);
   const [replayAll, discardAll] = [button('replay', 'all'), button('discard', 'all', undefined, 'button.danger')];
+  let isReadable; // the user may read the parked messages
   let shown; // says which parked messages are in the list
 
   // act replays or discards the messages up to the number last, or all of them.
-  async function act(route, last) {
+  const act = oneAtATime(async (route, last) => {
     const {verb, style, effect, done} = actions[route];
     try {
       const {parked, consumers} = await get('group', {stream, name}, signal);
       // A user who may not read the messages can still replay all of them.
-      const chosen = discardAll.hidden ? {count: parked, all: true} : await get('parked', {stream, name, last}, signal);
+      const chosen = isReadable ? await get('parked', {stream, name, last}, signal) : {count: parked, all: true};
       const messages = count(chosen.count, 'message');
       if (chosen.count === '0') {
         fill(outcome, 'These messages are no longer parked.');
@@ -61,36 +63,52 @@ export function parkedPart({stream, name, from = 'start'}, signal, changed) {
       fill(outcome, error.kind === 'denied' ? `You are not allowed to ${route} the messages of this group.` : error.message);
     }
     outcome.focus();
-  }
+  });
 
-  // Servers remove parked messages only from the oldest on. So only the oldest one can be chosen alone.
-  const tools = (e, isOldest) => h('div.tools.actions', null,
-    Object.keys(actions).map(route => button(route, isOldest ? 'this message' : 'up to here', e.at)));
+  // addTools puts the buttons into the row of a message. Servers remove parked messages only from the oldest on, so
+  // only the oldest one can be chosen alone.
+  function addTools(row, routes, isOldest) {
+    const tools = h('div.tools.actions', null, routes.map(route => button(route, isOldest ? 'this message' : 'up to here', row.dataset.at)));
+    const old = row.querySelector('.actions');
+    if (tools.textContent === old?.textContent) return; // so that they keep the focus
+    old?.remove();
+    row.firstChild.after(tools);
+  }
 
   async function update(g) {
-    if (shown && (content.querySelector('[open]') || document.querySelector('dialog'))) return;
-    const {last} = Number(g.parked) ? await get('parked', {stream, name}, signal).catch(unless('denied')) : {};
+    const hasParked = Number(g.parked) > 0;
+    const {last} = hasParked ? await get('parked', {stream, name}, signal).catch(unless('denied')) : {};
     const present = `${g.parked} up to ${last}`;
     if (present === shown) return; // reading the reasons is expensive
-    const [{reasons}, page] = !Number(g.parked) ? [{}, {}] : await Promise.all([
+
+    const [{reasons}, page, offered] = !hasParked ? [{}, {}, {}] : await Promise.all([
       get('reasons', {stream, name}, signal).catch(unless('denied')),
       get('events', {stream: g.parkedStream, from, forward: 1}, signal).catch(unless('denied', 'missing')),
+      get('actions', {}, signal).catch(unless('denied')),
     ]);
-    if (shown && content.querySelector('[open]')) return;
-    [shown, replayAll.hidden, discardAll.hidden] = [present, !Number(g.parked), !page.events];
-    if (g.parked === '0') return fill(content, note('There are no parked messages.'));
+    shown = present;
+    isReadable = Boolean(page.events);
+    replayAll.hidden = !offered.replayAll;
+    discardAll.hidden = !offered.discard || !page.events;
+
+    const routes = [offered.replayUpTo && 'replay', offered.discard && 'discard'].filter(Boolean);
+    showRows(list, (page.events ?? []).map(e => [g.parkedStream, e]));
+    [...list.children].forEach((row, i) => addTools(row, routes, from === 'start' && i === 0));
+    if (from !== 'start') list.firstChild?.classList.add('target');
+
     const to = (text, from) => link(text, 'group', {stream, name, from});
-    refill(content,
-      reasons?.length > 0 && reasonTable(reasons, g.parked, page.events && to),
-      !page.events ? note(g.parked && `${count(g.parked, 'message')}. `, 'You are not allowed to read the parked messages.') : [
-        h('div.card.events', null, page.events.map((e, i) => row(g.parkedStream, e, tools(e, from === 'start' && i === 0)))),
-        h('p.foot', null, page.events.length < g.parked && `${number(page.events.length)} of `, `${count(g.parked, 'message')}, oldest first. `,
-          'Open one to replay or discard the messages up to it. ', from !== 'start' && [to('Show the oldest.'), ' '], !page.end && to('Show later ones.', page.next)),
-      ]);
-    if (from !== 'start') content.querySelector('details')?.classList.add('target');
+    refill(above, reasons?.length > 0 && reasonTable(reasons, g.parked, page.events && to));
+    if (g.parked === '0') return fill(below, note('There are no parked messages.'));
+    if (!page.events) return fill(below, note(g.parked && `${count(g.parked, 'message')}. `, 'You are not allowed to read the parked messages.'));
+    refill(below, h('p.foot', null,
+      page.events.length < g.parked && `${number(page.events.length)} of `, `${count(g.parked, 'message')}, oldest first. `,
+      routes.length > 0 && `Open one to ${routes.join(' or ')} the messages up to it. `,
+      offered.replayAll && !offered.replayUpTo && 'This server can replay only all of them. ',
+      !offered.replayAll && 'Replaying them needs a user in $ops or $admins. ',
+      from !== 'start' && [to('Show the oldest.'), ' '], !page.end && to('Show later ones.', page.next)));
   }
 
-  return {update, elements: [h('div.heading', null, h('h2', null, 'Parked messages'), h('div.tools', null, replayAll, discardAll)), outcome, content]};
+  return {update, elements: [h('div.heading', null, h('h2', null, 'Parked messages'), h('div.tools', null, replayAll, discardAll)), outcome, above, list, below]};
 }
 
 // reasonTable links each reason to its oldest message, if to is given.

@@ -59,13 +59,14 @@ function section(kind, items, now) {
 }
 
 // summary never calls a server healthy of which only a part was checked.
-function summary({problems, notes, incomplete, total, time: now}) {
+function summary({items, problems, notes, incomplete, total, time: now}) {
   const isAnonymous = !sessionKey() && notes.length > 0;
-  const style = problems > 0 ? 'bad' : incomplete ? 'notable' : notes.length > 0 ? 'partial' : 'good';
-  const title = problems > 0 ? count(problems, 'problem') : !incomplete ? 'No problems found' : total > 0 ? 'The check is incomplete' : 'Nothing could be checked';
-  return h(`div.summary.${style}`, null,
+  const isPartial = incomplete || notes.length > 0 || items.some(item => item.verdict === 'unknown');
+  const partialTitle = total > 0 ? 'Not everything could be checked' : 'Nothing could be checked';
+  const title = problems > 0 ? count(problems, 'problem') : isPartial ? partialTitle : 'No problems found';
+  return h(`div.summary.${problems > 0 ? 'bad' : isPartial ? 'notable' : 'good'}`, null,
     h('div', null, h('h2', null, title), h('p', null, 'Checked at ', time(now), '.',
-      isAnonymous ? ' Sign in to check more.' : notes.length > 0 && ' See below for what was not checked.')),
+      isAnonymous ? ' Sign in to check more.' : isPartial && ' See below for what was not checked.')),
     isAnonymous && h('button.primary', {click: () => dispatchEvent(new Event('sign-in'))}, 'Sign in'));
 }
 
@@ -94,7 +95,7 @@ function listenersOnly(report) {
   const isCut = report.items.length < report.total;
   return [
     items.length > 0 ? content({...report, items, problems, total: items.length, incomplete: report.incomplete || isCut})
-      : [note(report.hint || 'No listener was found.'), notChecked(report.notes)],
+      : [note(report.notes.length > 0 ? 'No listener was found, but not everything could be checked.' : 'No listener was found.', ' ', report.hint), notChecked(report.notes)],
     isCut && h('p.foot', null, 'The server has too many items to show every listener. Run eventstore status to list them all.'),
   ];
 }

@@ -1,6 +1,7 @@
-// The views of streams and events. A view gets the parameters of its URL, and a signal that ends when the user leaves it.
-import {get, sessionKey, unless} from './api.js';
-import {checkbox, count, fill, h, heading, note, number, refill, streamLink, table, textbox, url} from './dom.js';
+// The views of streams and events. A view gets the parameters of its URL, and a signal that ends when the user leaves
+// it.
+import {get, go, present, remember, repeat, sessionKey, unless} from './api.js';
+import {badge, checkbox, count, h, heading, note, number, refill, streamLink, table, textbox, url} from './dom.js';
 import {fields, part} from './event.js';
 import {jumpForm} from './jump.js';
 import {eventPage, isIndex} from './list.js';
@@ -8,6 +9,12 @@ import {duration, time} from './time.js';
 
 const maxStreams = 100; // rows of the list of streams
 const typingPause = 200; // milliseconds after which the search asks the server for the exact name
+
+function streamRow(s) {
+  const name = [streamLink(s.stream), s.deleted && [' ', badge(s.deleted === 'hard' ? 'permanently deleted' : 'deleted')]];
+  if (s.deleted === 'hard') return [name, '', '', time(s.created)]; // its last event is only a marker
+  return [name, s.type, s.number >= 0 && s.number, time(s.created)];
+}
 
 export async function streams(params, signal) {
   const recent = await get('streams', {}, signal).catch(error => {
@@ -25,12 +32,13 @@ export async function streams(params, signal) {
     const found = exact.stream ? [exact, ...matches.filter(s => s.stream !== exact.stream)] : matches;
     refill(result,
       exact.deleted && note('The stream with this name has been permanently deleted.'),
+      exact.isSoftDeleted && note('The stream with this name has been deleted.'),
       exact.denied && note('You are not allowed to read a stream with this name.'),
       exact.error && h('p.error', null, exact.error),
       found.length > 0 && table(['Stream', 'Last event', ' Last number', ' Written'],
-        found.slice(0, maxStreams).map(s => [streamLink(s.stream), s.type, s.number >= 0 && s.number, time(s.created)])),
+        found.slice(0, maxStreams).map(streamRow)),
       h('p.foot', {role: 'status'},
-        exact.stream && 'The first stream has exactly this name. ', exact.missing && 'No stream has exactly this name. ',
+        exact.stream && 'The first stream has exactly this name. ', exact.missing && !exact.isSoftDeleted && 'No stream has exactly this name. ',
         recent ? `${count(matches.length, 'stream')} in the last ${count(recent.searched, 'event')}. ` : 'You are not allowed to read $all, so streams cannot be listed. ',
         found.length > maxStreams && `Showing the first ${maxStreams}. `, !search.value && 'Enter an exact name to find any stream.'));
   };
@@ -43,7 +51,7 @@ export async function streams(params, signal) {
     show();
   };
   const input = () => {
-    history.replaceState(null, '', url('streams', {search: search.value, system: system.control.checked && 1}));
+    remember({search: search.value, system: system.control.checked && 1});
     exact = {};
     show();
     clearTimeout(timer);
@@ -51,7 +59,7 @@ export async function streams(params, signal) {
   };
   const submit = event => {
     event.preventDefault();
-    location.hash = url('stream', {name: (event.submitter?.value ?? '') + search.value});
+    go(url('stream', {name: (event.submitter?.value ?? '') + search.value}));
   };
   search.required = true;
   await lookUp();
@@ -62,10 +70,25 @@ export async function streams(params, signal) {
   ];
 }
 
-// metadataOf shows the metadata of a stream as one line, which opens.
+// metadataOf shows the metadata of a stream, and keeps it up to date.
 async function metadataOf(name, signal) {
   if (isIndex(name) || name.startsWith('$$')) return '';
-  const m = await get('metadata', {stream: name}, signal).catch(unless('denied', 'deleted'));
+
+  const element = h('div');
+  let shown;
+  const update = async () => {
+    const m = await get('metadata', {stream: name}, signal).catch(unless('denied', 'deleted'));
+    if (JSON.stringify(m) === shown) return;
+    shown = JSON.stringify(m);
+    refill(element, metadataLine(name, m, Boolean(element.querySelector('[open]'))));
+  };
+  await update();
+  repeat(5000, signal, h('p'), update); // the list below reports failures
+  return element;
+}
+
+// metadataLine shows metadata as one line, which opens.
+function metadataLine(name, m, open) {
   if (!m.data || m.version === '-1') return h('p.foot.metadata', null, m.denied ? 'You are not allowed to read the metadata.' : 'This stream has no metadata.');
   const effects = [
     m.invalid && 'invalid, so the server ignores it',
@@ -74,7 +97,7 @@ async function metadataOf(name, signal) {
     m.maxAge && `keeps events for ${duration(m.maxAge)}`,
     m.hasACL && 'has an ACL',
   ];
-  return h('details.card.metadata', null,
+  return h('details.card.metadata', {'data-open': 'metadata', open},
     h('summary', null, h('strong', null, 'Metadata'), h(m.invalid ? 'span.warn' : 'span.muted', null, effects.filter(Boolean).join(' · '))),
     part('$$' + name, {id: 'stream', at: m.version, data: m.data}, 'data', `Version ${number(m.version)}`),
     h('p.foot', null, 'All versions are in ', streamLink('$$' + name), '.'));
@@ -88,26 +111,25 @@ export async function stream(params, signal, progress) {
   ]);
   return [
     name.startsWith('$ce-') ? heading('Category', name.slice(4), tool) : heading(isIndex(name) ? 'Index' : 'Stream', name, tool),
-    h('div.toolbar', null, metadata, jumpForm('stream', {name}, isIndex(name))), body,
+    h('div.toolbar', null, metadata, jumpForm(place => url('stream', {name, ...place}))), body,
   ];
 }
 
 export async function all(params, signal, progress) {
   const filter = {prefix: params.prefix, type: params.type, system: params.system};
   const {tool, body} = await eventPage({stream: '$all', view: 'all', own: filter, filter}, params, signal, progress);
+
+  // Filtering keeps the place, and jumping keeps the filter as it is in the form.
+  const address = place => url('all', {...Object.fromEntries(new FormData(form)), ...place});
   const submit = event => {
     event.preventDefault();
-    location.hash = url('all', Object.fromEntries(new FormData(event.target)));
+    const {time, at, from, forward, live} = Object.fromEntries(present().search);
+    go(address({time, at, from, forward, live}));
   };
   const prefix = (name, label) => textbox({name, value: params[name], placeholder: label, 'aria-label': label});
-  return [
-    heading('', 'All events', tool),
-    h('div.toolbar', null,
-      h('form.filters', {submit}, prefix('prefix', 'Stream prefix'), prefix('type', 'Type prefix'),
-        checkbox('System events', {name: 'system', value: 1, checked: !!params.system}), h('button', null, 'Filter')),
-      jumpForm('all', filter, true)),
-    body,
-  ];
+  const form = h('form.filters', {submit}, prefix('prefix', 'Stream prefix'), prefix('type', 'Type prefix'),
+    checkbox('System events', {name: 'system', value: 1, checked: !!params.system}), h('button', null, 'Filter'));
+  return [heading('', 'All events', tool), h('div.toolbar', null, form, jumpForm(address)), body];
 }
 
 export async function event({stream, at}, signal) {
