@@ -1,0 +1,124 @@
+// A list never says something false, and never skips events.
+'use strict';
+const assert = require('node:assert/strict');
+const {readFile} = require('node:fs/promises');
+
+const pageOfParked = stream => ({stream, name: 'workers'});
+
+module.exports = {
+  // This case is the first, because the groups of later ones are problems that anyone can see.
+  async 'the status names what it could not check'({order, begin, go, click, signIn, open, text, look}) {
+    await order('createGroup', {stream: 'checked', group: 'workers'});
+    await order('park', {stream: 'checked', group: 'workers', reason: 'no ink'});
+    await begin('ops', 'status', {}, 'Checked at');
+    assert.match(await text(), /Not everything could be checked.*The number of parked messages/s);
+    await look('status-ops');
+    await open('listeners', 'not everything could be checked');
+
+    await go(() => click('Sign out'), '');
+    await open('all', 'Use your credentials');
+    await signIn('guest', 'changeit', 'Access denied');
+    await open('status', 'Checked at');
+    assert.doesNotMatch(await text(), /No problems/);
+  },
+
+  async 'a filtered list keeps its rows after a burst'({append, begin, see, numbers}) {
+    await append('wanted-1', 3);
+    await begin('admin', 'all', {prefix: 'wanted-'}, '#2');
+    await append('$noise', 21_000);
+    await append('wanted-1');
+    await see('#3');
+    assert.deepEqual(await numbers(), [3, 2, 1, 0]);
+  },
+
+  async 'a filtered list gets the matches at the start of a burst'({page, append, begin, see, numbers}) {
+    await append('early-1');
+    await begin('admin', 'all', {prefix: 'early-'}, '#0');
+    await page.getByLabel('Live').uncheck();
+    await append('early-1', 60);
+    await append('$noise', 11_000);
+    await page.getByLabel('Live').check();
+    await see('#60');
+    assert.equal((await numbers()).length, 61);
+  },
+
+  async 'Older follows the list while it has the focus'({page, append, begin, see, go, numbers}) {
+    await append('long', 60);
+    await begin('admin', 'stream', {name: 'long'}, '#59');
+    await page.focus('a:text-is("Older")');
+    for (let last = 109; last < 260; last += 50) {
+      await append('long', 50);
+      await see(`#${last}`);
+    }
+    const oldest = (await numbers()).at(-1);
+    assert.equal(oldest, 60);
+    await go(() => page.keyboard.press('Enter'), 'Go live');
+    assert.equal((await numbers())[0], oldest - 1);
+  },
+
+  async 'a live list drops the events that the stream has lost'({order, append, begin, see, until, numbers}) {
+    await append('capped', 5);
+    await begin('admin', 'stream', {name: 'capped'}, '#4');
+    await order('metadata', {stream: 'capped', metadata: '{"$maxCount":3}'});
+    await until(() => document.querySelectorAll('.events details').length === 3);
+    await see('keeps the last 3 events');
+    await append('capped', 10);
+    await see('#14');
+    assert.deepEqual(await numbers(), [14, 13, 12]);
+  },
+
+  async 'parked messages follow while one is open'({page, order, begin, see, click, numbers}) {
+    const group = {stream: 'jobs', group: 'workers', reason: 'no ink'};
+    await order('createGroup', group);
+    await order('park', {...group, count: 3});
+    await begin('admin', 'group', pageOfParked('jobs'), '3 messages, oldest first');
+    await click('#1');
+    await order('park', group);
+    await see('4 messages, oldest first');
+    await order('metadata', {stream: '$persistentsubscription-jobs::workers-parked', metadata: '{"$tb":1}'});
+    await see('3 messages, oldest first');
+    assert.deepEqual(await numbers(), [1, 2, 3]);
+    assert.match(await page.innerText('.events [open]'), /#1.*Discard this message…/s);
+
+    await order('deleteGroup', group);
+    await see('Not found');
+  },
+
+  async 'a deleted stream is marked'({page, order, append, begin, see, open, texts, look}) {
+    await append('gone-soft', 2);
+    await append('gone-hard');
+    await append('gone-not');
+    await begin('admin', 'stream', {name: 'gone-soft'}, '#1');
+    await order('delete', {stream: 'gone-soft'});
+    await order('hardDelete', {stream: 'gone-hard'});
+    await see('This stream has been deleted.');
+    assert.deepEqual(await texts('.heading .verdict'), ['deleted']);
+    await look('deleted');
+
+    await open('streams?search=gone-', 'gone-not');
+    const rows = await texts('td[data-title=Stream]');
+    assert.deepEqual(rows.filter(row => row.startsWith('gone')), ['gone-hard permanently deleted', 'gone-not', 'gone-soft deleted']);
+    await page.fill('input', 'gone-soft');
+    await see('The stream with this name has been deleted.');
+    await look('deleted-streams');
+
+    await open('stream?name=gone-soft', 'This stream has been deleted.');
+    await append('gone-soft');
+    await see('#2');
+    assert.deepEqual(await texts('.heading .verdict'), []);
+  },
+
+  async 'a long reason is whole'({page, order, begin, click, see, look}) {
+    const group = {stream: 'wordy', group: 'workers'};
+    const long = `${'at frame\n'.repeat(440)}the cause`; // the client sends at most 4 KiB
+    await order('createGroup', group);
+    await order('park', {...group, reason: long});
+    await begin('admin', 'group', pageOfParked('wordy'), '1 message');
+    await click('#0');
+    await see(long);
+    await look('reason');
+
+    const [download] = await Promise.all([page.waitForEvent('download'), page.click('[aria-label="Download reason"]')]);
+    assert.equal(await readFile(await download.path(), 'utf8'), long);
+  },
+};
