@@ -64,7 +64,13 @@ func TestJSONEventStoresWhatItKeeps(t *testing.T) {
 	defer locked.Mu.Unlock()
 
 	for _, v := range []any{
-		nil, "{}", struct{}{}, hiddenCents{}, json.RawMessage(`{}`), locked, []any{&pointerCents{1}, struct{}{}, failureNote{}},
+		nil,
+		"{}",
+		struct{}{},
+		hiddenCents{},
+		json.RawMessage(`{}`),
+		locked,
+		[]any{&pointerCents{1}, struct{}{}, failureNote{}},
 		recursive{recursive: &recursive{}, Note: map[string]string{}},
 		struct {
 			hiddenCents
