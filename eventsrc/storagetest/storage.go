@@ -47,6 +47,7 @@ func Run(t *testing.T, open func(t *testing.T) eventsrc.Storage) {
 		{"several streams at once", testAppendStreams},
 		{"checks of other streams", testWriteSkew},
 		{"calls with Once", testOnce},
+		{"an outside call and a deletion", testCallAndDelete},
 		{"rewriting", testRewrite},
 		{"listing", testList},
 	} {

@@ -1,0 +1,110 @@
+package typed_test
+
+import (
+	"context"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/eventstoretest"
+	"github.com/goeventstore/eventstore/typed"
+)
+
+type (
+	namedPayment struct {
+		Customer string
+		Name     string `personal:"Customer"`
+		Cents    int
+	}
+	payerForgotten struct{ Customer string }
+
+	// meteredKeys is a wrapper of the program, which hides the type of the store.
+	meteredKeys struct{ typed.Keys }
+)
+
+var paymentEvents = typed.NewRegistry[any](typed.JSON[namedPayment]("paid"), typed.JSON[payerForgotten]("forgotten"))
+
+func TestEraseTellsReadModelsOnceNoCacheHasTheKey(t *testing.T) {
+	for name, tt := range map[string]struct {
+		wrap func(typed.Keys) typed.Keys
+		wait time.Duration
+	}{
+		"no cache":        {func(k typed.Keys) typed.Keys { return k }, 0},
+		"a cache":         {func(k typed.Keys) typed.Keys { return typed.CachedKeys(k, time.Minute) }, time.Minute},
+		"a wrapped cache": {func(k typed.Keys) typed.Keys { return meteredKeys{typed.CachedKeys(k, time.Minute)} }, time.Minute},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				client, keys := eventstoretest.Run(t, eventstoretest.InMemory()).Client(t), typed.MemoryKeys()
+				_, err := keys.Key(t.Context(), "7")
+				require.NoError(t, err)
+				start := time.Now()
+
+				require.NoError(t, paymentEvents.Personal(tt.wrap(keys)).Erase(t.Context(), "7", client, "erasure-7", payerForgotten{"7"}))
+
+				_, hasKey, err := keys.Find(t.Context(), "7")
+				require.NoError(t, err)
+				require.False(t, hasKey)
+				e, err := client.LastEvent(t.Context(), "erasure-7")
+				require.NoError(t, err)
+				require.WithinDuration(t, start.Add(tt.wait), e.Event.Created, time.Second)
+			})
+		})
+	}
+}
+
+func TestTheStoredFormOfAnErasure(t *testing.T) {
+	client := eventstoretest.Run(t).Client(t)
+	for range 2 {
+		require.NoError(t, paymentEvents.Personal(typed.MemoryKeys()).Erase(t.Context(), "7", client, "erasure-7", payerForgotten{"7"}))
+	}
+
+	e, err := client.LastEvent(t.Context(), "erasure-7")
+	require.NoError(t, err)
+	require.JSONEq(t, `{"typedErasure":"7"}`, string(e.Event.Metadata))
+}
+
+func TestEraseRefusesWhatItCannotFinishBeforeItErases(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		client, keys := eventstoretest.Run(t, eventstoretest.InMemory()).Client(t), typed.MemoryKeys()
+		_, err := keys.Key(t.Context(), "7")
+		require.NoError(t, err)
+		events := paymentEvents.Personal(meteredKeys{typed.CachedKeys(keys, time.Minute)})
+		short, cancel := context.WithTimeout(t.Context(), 59*time.Second)
+		defer cancel()
+
+		for cause, err := range map[string]error{
+			"the context ends before": events.Erase(short, "7", client, "erasure-7", payerForgotten{"7"}),
+			"has personal fields":     events.Erase(t.Context(), "7", client, "erasure-7", namedPayment{Customer: "7"}),
+			"not in the registry":     events.Erase(t.Context(), "7", client, "erasure-7", "text"),
+			"a client and a stream":   events.Erase(t.Context(), "7", client, "", payerForgotten{"7"}),
+			"has no keys":             paymentEvents.Erase(t.Context(), "7", client, "erasure-7", payerForgotten{"7"}),
+		} {
+			require.ErrorIs(t, err, eventstore.ErrArgument, cause)
+			require.ErrorContains(t, err, cause)
+		}
+
+		_, hasKey, err := keys.Find(t.Context(), "7")
+		require.NoError(t, err)
+		require.True(t, hasKey)
+	})
+}
+
+func TestAStoppedErasureIsFinishedByItsRepeat(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		client := eventstoretest.Run(t, eventstoretest.InMemory()).Client(t)
+		events := paymentEvents.Personal(typed.CachedKeys(typed.MemoryKeys(), time.Minute))
+		ctx, stop := context.WithCancel(t.Context())
+		time.AfterFunc(time.Second, stop)
+
+		require.ErrorIs(t, events.Erase(ctx, "7", client, "erasure-7", payerForgotten{"7"}), context.Canceled)
+		require.NoError(t, events.Erase(t.Context(), "7", client, "erasure-7", payerForgotten{"7"}))
+
+		e, err := client.LastEvent(t.Context(), "erasure-7")
+		require.NoError(t, err)
+		require.Zero(t, e.Event.Number)
+	})
+}
