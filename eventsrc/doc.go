@@ -26,7 +26,8 @@
 //
 // Update uses optimistic concurrency instead of locks, so any number of processes can update the same aggregate. If
 // another writer appends first, Update calls the function again with the new state. Pass a [RequestID] to make the call
-// idempotent, or [Once] if it reacts to an event.
+// idempotent, or [Once] if it reacts to an event. For an effect outside the event store, such as a charge or an email,
+// use [Stream.Call]. [View.Delete] closes and deletes an aggregate.
 //
 // [Transact] makes one atomic decision about several aggregates, such as a transfer between two accounts. If you only
 // need to insert, update and delete values, [Values] saves you from defining events. Package eventsrctest tests

@@ -19,10 +19,11 @@
 //
 // # Delivery guarantees
 //
-// Every event is delivered at least once, so handlers must be idempotent. An event is redelivered with the same ID, to
-// this consumer or another, if it is not acknowledged in time or the connection is lost before the ack arrives. When
-// its last retry fails or times out, it is parked, which moves it to the group's dead-letter stream. Since 20.10.2, a
-// lost connection uses up a retry too, but over gRPC it never parks a message; see [Settings.MaxRetries].
+// Every event is delivered at least once, so handlers must be idempotent. For an effect such as an email, use
+// Stream.Call of package eventsrc. An event is redelivered with the same ID, to this consumer or another, if it is not
+// acknowledged in time or the connection is lost before the ack arrives. When its last retry fails or times out, it is
+// parked, which moves it to the group's dead-letter stream. Since 20.10.2, a lost connection uses up a retry too, but
+// over gRPC it never parks a message; see [Settings.MaxRetries].
 //
 // Servers older than 4.0 can lose events. They store the number of the first unacknowledged event but resume after it
 // when they reload the group, which happens at startup, after a failover and after Update.
