@@ -21,15 +21,20 @@ type CustomerRegistered struct {
 	Country  string
 }
 
+// Forgotten tells read models about an erasure.
+type Forgotten struct{ Customer string }
+
 var customerEvents = typed.NewRegistry[any](
 	typed.JSON[CustomerRegistered]("customer-registered"),
+	typed.JSON[Forgotten]("customer-forgotten"),
 )
 
 func eraseCustomer(ctx context.Context, client *eventstore.Client, use func(events *typed.Registry[any])) error {
 	keys := typed.StreamKeys(client, "person")
 	events := customerEvents.Personal(keys)
 	use(events)
-	if err := keys.Erase(ctx, "7"); err != nil {
+	err := events.Erase(ctx, "7", client, "erasure-7", Forgotten{Customer: "7"})
+	if err != nil {
 		return err
 	}
 	use(events)

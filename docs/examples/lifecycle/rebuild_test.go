@@ -57,7 +57,7 @@ func TestAfterAScavengeARebuildGetsOnlyTheClosingEvent(t *testing.T) {
 	ctx := t.Context()
 	p := start(t, eventstoretest.Run(t, eventstoretest.ForceEmbedded()), config{})
 	fund(t, p.accounts)
-	require.NoError(t, deleteAccount(ctx, p.client, p.accounts))
+	require.NoError(t, deleteAccount(ctx, p.accounts))
 	_, err := p.client.Scavenge(ctx)
 	require.NoError(t, err)
 
