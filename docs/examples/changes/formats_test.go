@@ -25,18 +25,17 @@ func shown(t *testing.T, prefix string) string {
 }
 
 // addedBy returns the lines that CheckFormats adds in the first release of a change. It must add none in the others.
-func addedBy(t *testing.T, before *typed.Registry[payment], releases ...*typed.Registry[payment]) string {
+func addedBy(t *testing.T, before *typed.Registry[payment], releases ...*typed.Registry[payment]) []string {
 	t.Helper()
 	file := formattest.Release(t, before)
 	printed := formattest.Failure(releases[0], file)
 	for _, events := range releases {
 		events.CheckFormats(t, file)
 	}
-	return strings.Join(regexp.MustCompile(`(?m)^\+ .*\n`).FindAllString(printed, -1), "")
+	return regexp.MustCompile(`(?m)^\+ .*`).FindAllString(printed, -1)
 }
 
 func TestARenamedFieldFailsTheTest(t *testing.T) {
 	file := formattest.Release(t, inDollars.events)
-	printed := strings.Replace(formattest.Failure(first.events, file), file, "testdata/events.txt", 1)
-	require.Contains(t, printed, shown(t, "testdata/events.txt"))
+	require.Contains(t, formattest.Failure(first.events, file), "- \"paid\".dollars float\n+ \"paid\".cents integer\n")
 }

@@ -2,7 +2,6 @@ package changes_test
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"math"
 	"os"
@@ -62,7 +61,9 @@ func (s *shop) readersFirst(reads, writes release) {
 
 func TestAddAField(t *testing.T) {
 	events := registry(typed.JSON[Paid]("paid"))
-	require.Equal(t, shown(t, `+ "paid".tip`), addedBy(t, first.events, events))
+	require.Equal(t, []string{
+		`+ "paid".tip integer`,
+	}, addedBy(t, first.events, events))
 	inShop(t, first, func(_ *testing.T, s *shop) {
 		s.readersFirst(release{events: events, pays: Paid{Cents: 200}}, release{events: events, pays: Paid{Cents: 200, Tip: 30}})
 	})
@@ -90,7 +91,11 @@ func TestRenameAnEvent(t *testing.T) {
 	writes := registry(
 		typed.JSON("payment-received", typed.FormerName[Paid]("paid")),
 	)
-	require.Equal(t, shown(t, `+ "payment-received"`), addedBy(t, registry(typed.JSON[Paid]("paid")), reads, writes))
+	require.Equal(t, []string{
+		`+ "payment-received" object`,
+		`+ "payment-received".cents integer`,
+		`+ "payment-received".tip integer`,
+	}, addedBy(t, registry(typed.JSON[Paid]("paid")), reads, writes))
 	inShop(t, first, func(_ *testing.T, s *shop) {
 		s.readersFirst(release{events: reads, pays: Paid{Cents: 200}}, release{events: writes, pays: Paid{Cents: 300}})
 		s.requireUnreadableFor(first)
@@ -114,7 +119,11 @@ func TestChangeTheFormatOfAnEvent(t *testing.T) {
 			return paidInDollars{Dollars: float64(next.Cents) / 100}, nil
 		})),
 	)
-	require.Equal(t, shown(t, `+ "paid.v2"`), addedBy(t, inDollars.events, reads, inCents.events))
+	require.Equal(t, []string{
+		`+ "paid.v2" object`,
+		`+ "paid.v2".cents integer`,
+		`+ "paid.v2".tip integer`,
+	}, addedBy(t, inDollars.events, reads, inCents.events))
 	inShop(t, inDollars, func(_ *testing.T, s *shop) {
 		s.readersFirst(release{events: reads, pays: paidInDollars{1.1}}, inCents)
 		s.requireUnreadableFor(inDollars)
@@ -297,24 +306,17 @@ func TestARestartBesideAStuckNewStep(t *testing.T) {
 	})
 }
 
-func (p *Paid) UnmarshalJSON(data []byte) error {
-	if string(data) == `{"Cents":"2.50"}` { // event 1 of order-7
-		data = []byte(`{"Cents":250}`)
-	}
-	type plain Paid // without this method
-	return json.Unmarshal(data, (*plain)(p))
-}
-
 func TestFixAnEventThatCannotBeDecoded(t *testing.T) {
+	replacing := release{events: registry(typed.JSON[Paid]("paid")), pays: Paid{Cents: 200}, mends: true}
 	for name, tt := range map[string]struct {
 		eventType, data string
 		fixed           release
 	}{
-		"a wrong shape": {"paid", `{"Cents":"2.50"}`, release{events: registry(typed.JSON[Paid]("paid")), pays: Paid{Cents: 200}}},
+		"a wrong shape": {"paid", wrongShape, replacing},
 		"a wrong name": {
 			"paiid", `{"Cents":250}`, release{events: registry(typed.JSON("paid", typed.FormerName[firstPaid]("paiid"))), pays: first.pays},
 		},
-		"no JSON": {"paid", notJSON, release{events: first.events, pays: first.pays, mends: true}},
+		"no JSON": {"paid", notJSON, replacing},
 	} {
 		t.Run(name, func(t *testing.T) {
 			inShop(t, first, func(t *testing.T, s *shop) {
@@ -353,7 +355,12 @@ func correctPayment(ctx context.Context, orders *eventsrc.View[payment, Order]) 
 
 func TestCorrectAWrongEvent(t *testing.T) {
 	correcting := release{events: registry(typed.JSON[firstPaid]("paid"), typed.JSON[Corrected]("payment-corrected")), pays: first.pays}
-	require.Equal(t, shown(t, `+ "payment-corrected"`), addedBy(t, first.events, correcting.events))
+	require.Equal(t, []string{
+		`+ "payment-corrected" object`,
+		`+ "payment-corrected".event integer`,
+		`+ "payment-corrected".is integer`,
+		`+ "payment-corrected".was integer`,
+	}, addedBy(t, first.events, correcting.events))
 	inShop(t, first, func(t *testing.T, s *shop) {
 		s.store("paid", `{"Cents":2505}`)
 		s.expect(2505)
