@@ -15,7 +15,7 @@ import (
 
 // The code of the comment of typed.Encoded, and of how-to/personal-data.md on upcasters.
 
-func TestOnlyEncodedReadsTheKeysOfProtojson(t *testing.T) {
+func TestOnlyEncodedWritesTheKeysOfProtojson(t *testing.T) {
 	type OrderPlaced = pb.DeleteStream // any message with a field name of several words
 	ctx := t.Context()
 	client := eventstoretest.Run(t).Client(t)
@@ -27,7 +27,7 @@ func TestOnlyEncodedReadsTheKeysOfProtojson(t *testing.T) {
 
 	e, err := typed.NewRegistry[*OrderPlaced](typed.JSON[*OrderPlaced]("order-placed")).Decode(stored)
 	require.NoError(t, err)
-	require.Empty(t, e.Value.GetEventStreamId())
+	require.Equal(t, "a", e.Value.GetEventStreamId())
 
 	orderPlaced := typed.Encoded("order-placed",
 		func(m *OrderPlaced) ([]byte, error) { return protojson.Marshal(m) },
