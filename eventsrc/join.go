@@ -19,6 +19,15 @@ import (
 // events could get the same number. To detect this, every read and write compares the last event that both storages
 // have, and fails if it differs.
 //
+// To move a category with two deployments:
+//
+//  1. Stop every program that writes only to the old storage. Do not truncate a stream while one might still be
+//     running.
+//  2. Start the programs with Join(to, from) as their storage.
+//  3. Copy the remaining streams with [CopyStreams], or between two servers with "eventstore copy CATEGORY". If you
+//     pass request IDs to [Transact], copy the category eventsrc_transaction too.
+//  4. Switch the programs to the new storage alone.
+//
 // If both storages come from [On], a stream's metadata is copied before its events, so that it keeps its ACL and
 // retention settings. Values that the new stream already has are kept. Because other storages have no metadata, moving
 // a stream with an ACL, MaxAge or MaxCount to one of them fails with an error that matches [errors.ErrUnsupported].

@@ -56,6 +56,10 @@ type Remover interface {
 // listener does not know it or the caller is not a listener, in which case you must remove the stored ID.
 //
 // All stores in this module do this. A store that wraps one of them keeps the ID if it passes the context on.
+//
+// A listener of $all also compares timestamps, and so usually detects a restore even if the new event at its checkpoint
+// has the ID of the lost one, or was removed. That does not help if the restore lost only one event, or if the
+// checkpoint is inside an explicit transaction.
 func CheckpointID(ctx context.Context) string { return states.IDToSave(ctx) }
 
 // ReportCheckpointID passes the ID that was stored with a checkpoint to the listener. A [Store] calls it from Load,

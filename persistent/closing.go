@@ -22,6 +22,9 @@ const closeTimeout = 2 * time.Second
 // sends the pending acks and delayed nacks, and waits up to 2 s for the server to receive them. An error means that
 // they may have been lost, in which case their messages are redelivered too.
 //
+// Over gRPC, the server has 50 ms to read an ack that is sent right before Close. A slower server delivers the message
+// again.
+//
 // A blocked Recv returns [eventstore.ErrClosed]. Calling Close again has no effect.
 func (s *Subscription) Close() error {
 	s.mu.Lock()
