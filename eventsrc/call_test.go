@@ -14,6 +14,7 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/eventsrc"
+	"github.com/goeventstore/eventstore/internal/base/pause"
 	"github.com/goeventstore/eventstore/typed"
 )
 
@@ -100,6 +101,31 @@ func TestAStopKeepsTheOutcomeOfACall(t *testing.T) {
 		require.NoError(t, err)
 		require.True(t, result.Repeated)
 	})
+}
+
+func TestAStopLetsACallFinishButADeadlineHolds(t *testing.T) {
+	for name, tt := range map[string]struct {
+		takes, deadline time.Duration
+		want            error
+		ends            time.Duration
+	}{
+		"a quick call": {takes: 5 * time.Second, deadline: time.Hour, ends: 5 * time.Second},
+		"a slow call":  {takes: time.Minute, deadline: time.Hour, want: context.Canceled, ends: 6 * time.Second},
+		"a deadline":   {takes: time.Minute, deadline: 2 * time.Second, want: context.DeadlineExceeded, ends: 2 * time.Second},
+	} {
+		withPayments(t, func(t *testing.T, p *payments) {
+			ctx, stop := context.WithTimeout(t.Context(), tt.deadline)
+			time.AfterFunc(time.Second, stop)
+			start := time.Now()
+
+			_, err := p.replica().Call(ctx, "7", "charge", func(ctx context.Context, _ string) (AccountEvent, error) {
+				return Deposited{1}, pause.For(ctx, tt.takes)
+			})
+
+			require.ErrorIs(t, err, tt.want, name)
+			require.Equal(t, tt.ends, time.Since(start), name)
+		})
+	}
 }
 
 func TestAStopDuringAnOutageWaitsFiveSecondsForTheOutcome(t *testing.T) {
