@@ -1,7 +1,9 @@
 package typed_test
 
 import (
+	"context"
 	"io"
+	"net/url"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -15,4 +17,14 @@ func TestWithStoresNoErrorAsAnEmptyObject(t *testing.T) {
 
 	require.ErrorIs(t, events.With("cause", io.EOF)[0].Err(), eventstore.ErrArgument)
 	require.JSONEq(t, `{"cause":"EOF","tags":{}}`, string(events.With("cause", io.EOF.Error()).With("tags", struct{}{})[0].Metadata))
+}
+
+func TestAnEventStoresNoErrorAsAnEmptyObject(t *testing.T) {
+	type failed struct{ Cause any }
+	events := typed.NewRegistry[failed](typed.JSON[failed]("failed"))
+
+	for _, cause := range []any{context.DeadlineExceeded, &url.Error{Op: "Get", Err: context.DeadlineExceeded}, []any{context.DeadlineExceeded}} {
+		require.ErrorIs(t, events.Encode(failed{cause})[0].Err(), eventstore.ErrArgument, "%T", cause)
+	}
+	require.NoError(t, events.Encode(failed{struct{}{}})[0].Err())
 }
