@@ -169,8 +169,9 @@ func TestTwoCallersStoreOneOutcome(t *testing.T) {
 					time.Sleep(time.Second)
 					return p.charge(ctx, key)
 				})
-				assert.NoError(t, err)
-				assert.Zero(t, result.Sequence)
+				if assert.NoError(t, err) {
+					assert.Zero(t, result.Sequence)
+				}
 			})
 		}
 		callers.Wait()

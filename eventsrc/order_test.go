@@ -1,6 +1,7 @@
 package eventsrc_test
 
 import (
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -50,12 +51,12 @@ func TestReadersGetATransactionInTheOrderOfEmit(t *testing.T) {
 				require.Equal(t, []eventsrc.Token{{Stream: "account-c"}, {Stream: "account-b", Sequence: 1}, {Stream: "account-a", Sequence: 2}}, result.Tokens)
 			}
 
-			got := ""
+			var got []string
 			for e, err := range client.ReadAll(t.Context(), eventstore.Start, eventstore.Category("account")) {
 				require.NoError(t, err)
-				got += e.StreamKey()
+				got = append(got, e.StreamKey())
 			}
-			require.Equal(t, tt.want, got)
+			require.Equal(t, strings.Split(tt.want, ""), got)
 		})
 	}
 }
