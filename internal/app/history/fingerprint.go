@@ -28,9 +28,21 @@ type Point struct {
 }
 
 // After returns the point after an event.
-func After(e *eventstore.ResolvedEvent) Point {
+func After(e *eventstore.ResolvedEvent) (p Point) {
+	p.setAfter(e)
+	return p
+}
+
+// setAfter is After for each event of a reader. It works in place, because copying a Point costs more than filling it.
+func (p *Point) setAfter(e *eventstore.ResolvedEvent) {
 	o := e.Original()
-	m := Fingerprint{At: eventstore.At(o.Number), ID: o.ID, IsLarge: len(o.Data)+len(o.Metadata) >= fingerprint.LargeRecord}
+	p.Checkpoint = e.Checkpoint()
+
+	m := &p.Fingerprint
+	*m = Fingerprint{}
+	m.At = eventstore.At(o.Number)
+	m.ID = o.ID
+	m.IsLarge = len(o.Data)+len(o.Metadata) >= fingerprint.LargeRecord
 	m.Projection, m.Epoch = epochOf(e)
 	if e.All {
 		m.At = eventstore.AtPosition(e.Position)
@@ -39,7 +51,6 @@ func After(e *eventstore.ResolvedEvent) Point {
 	if e.Link != nil && e.Event != nil {
 		m.SetTarget(e.Link.Data, e.Event.ID, len(e.Event.Data)+len(e.Event.Metadata))
 	}
-	return Point{e.Checkpoint(), m}
 }
 
 // ID returns the text in which a store keeps the fingerprint, or "" if there is none:

@@ -23,7 +23,7 @@ type Verifier struct {
 
 // Advance moves the point after an event that the reader has received.
 func (t *Verifier) Advance(e *eventstore.ResolvedEvent) {
-	t.Point = After(e)
+	t.setAfter(e)
 	t.result = Same
 }
 
