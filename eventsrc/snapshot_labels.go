@@ -21,9 +21,11 @@ type labels struct {
 	value string // VERSION.SHAPE: ViewConfig.Version, and a checksum of the value's type
 	// altValue is value with the checksum that a program built with Go 1.27 may have stored for a json.RawMessage.
 	altValue string
-	names    string // a checksum of the event types' names, because code that lacks a type leaves out its events
-	fields   string // a checksum of their fields
-	build    string // +BUILD, or "" if ViewConfig.Version is set
+	// withNames adds a checksum of the event types' names, because code that lacks a type leaves out its events.
+	withNames    string
+	altWithNames string
+	withFields   string // adds a checksum of their fields too
+	build        string // +BUILD, or "" if ViewConfig.Version is set
 
 	isPersonal bool // the events can contain personal data
 }
@@ -42,13 +44,14 @@ func newLabels(version int, valueType reflect.Type, events *typed.Registry[any])
 
 	typePath, _ := jsonshape.DeclaredAs(valueType)
 	types := strings.Join(append(events.Names(), typePath), "\n")
-	l := labels{
-		value:      fmt.Sprintf("%d.%s", version, shape),
-		altValue:   fmt.Sprintf("%d.%s", version, altShape),
-		names:      fmt.Sprintf("%08x", crc32.ChecksumIEEE([]byte(types))),
-		fields:     events.Checksum(),
-		isPersonal: events.IsPersonal(),
-	}
+	names := fmt.Sprintf(".%08x", crc32.ChecksumIEEE([]byte(types)))
+
+	l := labels{isPersonal: events.IsPersonal()}
+	l.value = fmt.Sprintf("%d.%s", version, shape)
+	l.altValue = fmt.Sprintf("%d.%s", version, altShape)
+	l.withNames = l.value + names
+	l.altWithNames = l.altValue + names
+	l.withFields = l.withNames + "." + events.Checksum()
 	if version == 0 {
 		l.build = "+" + build.ID()
 	}
@@ -63,14 +66,16 @@ func (l *labels) of(source engine.Source) string {
 	case source == engine.Epoch:
 		return l.value
 	case source == engine.Halfway:
-		return l.withFields() + l.build + halfwayMark
+		return l.withFields + l.build + halfwayMark
 	}
-	return l.withFields() + l.build
+	return l.withFields + l.build
 }
 
-func (l *labels) withoutFields() string { return l.value + "." + l.names }
-
-func (l *labels) withFields() string { return l.withoutFields() + "." + l.fields }
+// beginsWith reports whether the parts of a label begin with the given ones.
+func beginsWith(label, parts string) bool {
+	rest, hasPrefix := strings.CutPrefix(label, parts)
+	return hasPrefix && (rest == "" || rest[0] == '.')
+}
 
 // lacksFields reports whether a label of any view is from before FIELDS was stored. Such a snapshot was not checked for
 // personal data either.
@@ -79,12 +84,12 @@ func lacksFields(label string) bool { return strings.Count(label, ".") < 3 }
 // hasOtherFields reports whether only the fields of the event types have changed since a label was stored.
 func (l *labels) hasOtherFields(label string) bool {
 	types, _, _ := strings.Cut(label, "+")
-	return types != l.withFields() && strings.HasPrefix(types, l.withoutFields()+".")
+	return types != l.withFields && types != l.withNames && beginsWith(types, l.withNames)
 }
 
 // hasValue reports whether the values with a label can be decoded without a conversion.
 func (l *labels) hasValue(label string) bool {
-	return strings.HasPrefix(label+".", l.value+".") || strings.HasPrefix(label+".", l.altValue+".")
+	return beginsWith(label, l.value) || beginsWith(label, l.altValue)
 }
 
 // describeEpoch says what the label of an epoch shows. Its code does not count, because ConvertEpoch can adapt it.
@@ -102,14 +107,14 @@ func (l *labels) describeSnapshot(label string, looksExact func() bool) engine.C
 	}
 
 	types, _, _ := strings.Cut(label, "+")
-	isOld := label == l.withoutFields() && !l.isPersonal
-	hasSameTypes := types == l.withFields() || (isOld && looksExact())
+	isOld := label == l.withNames && !l.isPersonal
+	hasSameTypes := types == l.withFields || (isOld && looksExact())
 	switch {
 	case hasSameTypes && strings.HasSuffix(label, l.build):
 		c.Code = engine.SameCode
 	case hasSameTypes:
 		c.Code = engine.OtherBuild
-	case isOld, l.hasOtherFields(label), strings.HasPrefix(label, l.altValue+"."+l.names+"."):
+	case isOld, l.hasOtherFields(label), strings.HasPrefix(label, l.altWithNames+"."):
 		c.Code = engine.OtherEventTypes
 	default:
 		c.Code = engine.OtherVersion

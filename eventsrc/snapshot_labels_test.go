@@ -9,7 +9,7 @@ import (
 )
 
 func TestTheStoredFormsOfALabel(t *testing.T) {
-	l := labels{value: "0.aa", altValue: "0.ab", names: "bb", fields: "cc", build: "+dd"}
+	l := labels{value: "0.aa", altValue: "0.ab", withNames: "0.aa.bb", altWithNames: "0.ab.bb", withFields: "0.aa.bb.cc", build: "+dd"}
 	require.Equal(t, "0.aa.bb.cc+dd", l.of(engine.Snapshot))
 	require.Equal(t, "0.aa.bb.cc+dd+halfway", l.of(engine.Halfway))
 	require.Equal(t, "0.aa", l.of(engine.Epoch))
