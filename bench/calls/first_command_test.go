@@ -3,13 +3,39 @@ package calls
 import (
 	"context"
 	"fmt"
+	"strconv"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/goeventstore/eventstore/eventsrc"
 )
+
+// BenchmarkAfterAPause measures a command for a cached aggregate. After a second without one, the view first checks
+// that the stream has not been deleted.
+func BenchmarkAfterAPause(b *testing.B) {
+	const keys = 1000
+
+	for _, pause := range []time.Duration{0, time.Second} {
+		b.Run(fmt.Sprintf("pause=%v", pause), func(b *testing.B) {
+			accounts := newAccounts(eventsrc.On(startServer(b, 0)()), nil)
+			for key := range keys {
+				require.NoError(b, deposit(b.Context(), accounts, strconv.Itoa(key)))
+			}
+
+			for i := 0; b.Loop(); i++ {
+				if i%keys == 0 {
+					b.StopTimer()
+					time.Sleep(pause)
+					b.StartTimer()
+				}
+				require.NoError(b, deposit(b.Context(), accounts, strconv.Itoa(i%keys)))
+			}
+		})
+	}
+}
 
 // BenchmarkFirstCommand measures the first command of a new process for a long aggregate that has a snapshot.
 func BenchmarkFirstCommand(b *testing.B) {
