@@ -158,10 +158,21 @@ func TestTheOrderSurvivesKillsAndLostConnections(t *testing.T) {
 				}
 				time.Sleep(time.Minute) // for the last appends of killed runs
 				require.Positive(t, fired)
-				require.Equal(t, from.sequence(), to.sequence())
+				require.Equal(t, from.sequence(), withoutRepeatedDeletes(to.sequence()))
 			})
 		})
 	}
+}
+
+// withoutRepeatedDeletes keeps the first delete of each stream. That of a killed run can arrive after the next run has
+// deleted the stream, and the server then stores its marker again.
+func withoutRepeatedDeletes(sequence []string) (first []string) {
+	for _, name := range sequence {
+		if !strings.HasPrefix(name, "delete of ") || !slices.Contains(first, name) {
+			first = append(first, name)
+		}
+	}
+	return first
 }
 
 func TestTheOrderSurvivesAnOutage(t *testing.T) {
