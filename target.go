@@ -77,8 +77,7 @@ func (t Target) LogValue() slog.Value { return slog.StringValue(t.String()) }
 // hideUnknownHost keeps a password out of a "host not found" error, and returns err. In a mistyped connection string
 // such as tcp://admin:p@ssword, part of the password is taken for the host.
 func hideUnknownHost(connString string, err error) error {
-	var opErr *OpError
-	if errors.As(err, &opErr) {
+	if opErr, ok := errors.AsType[*OpError](err); ok {
 		if hidden := target.UnknownHost(connString, opErr.Err); hidden != nil {
 			opErr.Addr = ""
 			opErr.Err = hidden

@@ -142,12 +142,12 @@ func inBubble(t *testing.T, test func(*testing.T, *fixture)) {
 // createAtTheMovingEnd creates a group with the start -1, as other clients do.
 func (s *fixture) createAtTheMovingEnd(stream, name string, c persistent.Settings) {
 	body, err := proto.Marshal(&pb.CreatePersistentSubscription{
-		SubscriptionGroupName: &name, EventStreamId: &stream, ResolveLinkTos: proto.Bool(true), StartFrom: proto.Int64(-1),
-		MessageTimeoutMilliseconds: proto.Int32(1 << 30), RecordStatistics: proto.Bool(false), MaxRetryCount: proto.Int32(int32(c.MaxRetries)),
-		LiveBufferSize: proto.Int32(int32(c.LiveBuffer)), ReadBatchSize: proto.Int32(int32(c.ReadBatch)), BufferSize: proto.Int32(int32(c.Buffer)),
-		PreferRoundRobin: proto.Bool(true), NamedConsumerStrategy: proto.String(string(c.Strategy)), SubscriberMaxCount: proto.Int32(0),
-		CheckpointAfterTime: proto.Int32(int32(c.CheckpointAfter.Milliseconds())),
-		CheckpointMaxCount:  proto.Int32(int32(c.CheckpointMax)), CheckpointMinCount: proto.Int32(int32(c.CheckpointMin)),
+		SubscriptionGroupName: &name, EventStreamId: &stream, ResolveLinkTos: new(true), StartFrom: proto.Int64(-1),
+		MessageTimeoutMilliseconds: proto.Int32(1 << 30), RecordStatistics: new(false), MaxRetryCount: new(int32(c.MaxRetries)),
+		LiveBufferSize: new(int32(c.LiveBuffer)), ReadBatchSize: new(int32(c.ReadBatch)), BufferSize: new(int32(c.Buffer)),
+		PreferRoundRobin: new(true), NamedConsumerStrategy: new(string(c.Strategy)), SubscriberMaxCount: proto.Int32(0),
+		CheckpointAfterTime: new(int32(c.CheckpointAfter.Milliseconds())),
+		CheckpointMaxCount:  new(int32(c.CheckpointMax)), CheckpointMinCount: new(int32(c.CheckpointMin)),
 	})
 	require.NoError(s, err)
 	_, err = s.client.Call(s.Context(), messages.Raw(messages.CreatePersistentSubscription, body))

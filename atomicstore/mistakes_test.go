@@ -56,7 +56,7 @@ func TestTheRandomTestFindsMistakes(t *testing.T) {
 					if f.Command != messages.ReadStreamEventsForwardCompleted || proto.Unmarshal(f.Body, &page) != nil || len(page.GetEvents()) != 1 {
 						return eventstoretest.Pass
 					}
-					page.LastEventNumber, page.IsEndOfStream = page.GetEvents()[0].GetEvent().EventNumber, proto.Bool(true)
+					page.LastEventNumber, page.IsEndOfStream = page.GetEvents()[0].GetEvent().EventNumber, new(true)
 					body, err := proto.Marshal(&page)
 					if err != nil {
 						return eventstoretest.Cut

@@ -45,7 +45,7 @@ func newHTTPHandler(baseURL, path string, client *http.Client) (httpHandler, err
 		}
 		return nil
 	}
-	return httpHandler{base: base.JoinPath(path), client: &own}, nil
+	return httpHandler{base: base.JoinPath(path), client: &own}, nil //nolint:gosec // path is a constant of this package
 }
 
 // post calls a method of the write handler over HTTP, and decodes the JSON response into out. If the response is empty,
@@ -79,7 +79,8 @@ func (h *httpHandler) send(ctx context.Context, method string, in any) (*httpRep
 	if err != nil {
 		return nil, err
 	}
-	r, err := http.NewRequestWithContext(ctx, http.MethodPost, h.base.JoinPath(method).String(), bytes.NewReader(body))
+	target := h.base.JoinPath(method) //nolint:gosec // method is a constant of this package
+	r, err := http.NewRequestWithContext(ctx, http.MethodPost, target.String(), bytes.NewReader(body))
 	if err != nil {
 		return nil, err
 	}

@@ -8,7 +8,6 @@ import (
 	"google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/reflection"
 	"google.golang.org/grpc/reflection/grpc_reflection_v1"
-	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protodesc"
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/reflect/protoregistry"
@@ -72,9 +71,9 @@ var originalFile = sync.OnceValues(func() (protoreflect.FileDescriptor, error) {
 	ours := protodesc.ToFileDescriptorProto(chiefpb.File_chief_chiefpb_chief_proto)
 	name, _, _ := strings.Cut(serviceName, ".ChiefOfStateService")
 	file := &descriptorpb.FileDescriptorProto{
-		Name:       proto.String("chief_of_state/v1/service.proto"),
+		Name:       new("chief_of_state/v1/service.proto"),
 		Package:    &name,
-		Syntax:     proto.String("proto3"),
+		Syntax:     new("proto3"),
 		Dependency: ours.GetDependency(),
 	}
 	add := func(m *descriptorpb.DescriptorProto) {
@@ -106,7 +105,7 @@ var originalFile = sync.OnceValues(func() (protoreflect.FileDescriptor, error) {
 			found = readSides.ByName("ReadSideRequest")
 		}
 		m := protodesc.ToDescriptorProto(found)
-		m.Name = proto.String(method + kind)
+		m.Name = new(method + kind)
 		add(m)
 	}
 
@@ -128,7 +127,7 @@ var originalFile = sync.OnceValues(func() (protoreflect.FileDescriptor, error) {
 				found = all.ByName(protoreflect.Name(strings.Replace(message, "All", "", 1)))
 			}
 			m := protodesc.ToDescriptorProto(found)
-			m.Name = proto.String(message)
+			m.Name = new(message)
 			add(m)
 		}
 	}
@@ -137,13 +136,13 @@ var originalFile = sync.OnceValues(func() (protoreflect.FileDescriptor, error) {
 		name    string
 		methods []string
 	}{{"ChiefOfStateService", append([]string{"ProcessCommand", "GetState"}, subscriptions...)}, {"ReadSideManagerService", manager}} {
-		described := &descriptorpb.ServiceDescriptorProto{Name: proto.String(service.name)}
+		described := &descriptorpb.ServiceDescriptorProto{Name: new(service.name)}
 		for _, method := range service.methods {
 			described.Method = append(described.Method, &descriptorpb.MethodDescriptorProto{
-				Name:            proto.String(method),
-				InputType:       proto.String("." + name + "." + method + "Request"),
-				OutputType:      proto.String("." + name + "." + method + "Response"),
-				ServerStreaming: proto.Bool(strings.HasPrefix(method, "Subscribe")),
+				Name:            new(method),
+				InputType:       new("." + name + "." + method + "Request"),
+				OutputType:      new("." + name + "." + method + "Response"),
+				ServerStreaming: new(strings.HasPrefix(method, "Subscribe")),
 			})
 		}
 		file.Service = append(file.Service, described)
@@ -156,7 +155,7 @@ var originalFile = sync.OnceValues(func() (protoreflect.FileDescriptor, error) {
 func rename(m *descriptorpb.DescriptorProto, from, to string) {
 	for _, f := range m.GetField() {
 		if rest, ok := strings.CutPrefix(f.GetTypeName(), from); ok {
-			f.TypeName = proto.String(to + rest)
+			f.TypeName = new(to + rest)
 		}
 	}
 	for _, nested := range m.GetNestedType() {

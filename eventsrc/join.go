@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"iter"
+	"slices"
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/app/engine"
@@ -177,7 +178,7 @@ func (j joined) ReadPage(ctx context.Context, stream string, from int64, count i
 		return page, nil
 	}
 	if page.End && len(page.Events) < count {
-		older.Events = append(page.Events[:len(page.Events):len(page.Events)], older.Events...)
+		older.Events = append(slices.Clip(page.Events), older.Events...)
 		return older, nil
 	}
 	if page.End {

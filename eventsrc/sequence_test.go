@@ -209,10 +209,12 @@ func TestAfterTheHighestNumber(t *testing.T) {
 		stream, accounts := newAccounts(storage, accountConfig{})
 		_, err := stream.Save(t.Context(), "7", stream.Insert(Opened{"Ann"}))
 		require.NoError(t, err)
-		for range stream.Events(t.Context(), "7", eventstore.After(math.MaxInt64)) {
+		for _, err := range stream.Events(t.Context(), "7", eventstore.After(math.MaxInt64)) {
+			require.NoError(t, err)
 			require.Fail(t, "there is no such event")
 		}
-		for range accounts.History(t.Context(), "7", eventstore.After(math.MaxInt64)) {
+		for _, err := range accounts.History(t.Context(), "7", eventstore.After(math.MaxInt64)) {
+			require.NoError(t, err)
 			require.Fail(t, "there is no such event")
 		}
 	})

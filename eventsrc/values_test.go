@@ -166,7 +166,8 @@ func TestVersionsOfAValue(t *testing.T) {
 		then, err = numbers.AtTime(ctx, "a", history[0].Time.Add(-1))
 		require.NoError(t, err)
 		require.Equal(t, int64(-1), then.Sequence)
-		for range numbers.History(ctx, "b", eventstore.Start) {
+		for _, err := range numbers.History(ctx, "b", eventstore.Start) {
+			require.NoError(t, err)
 			require.Fail(t, "another key has a history")
 		}
 	})

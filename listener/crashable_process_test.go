@@ -159,6 +159,7 @@ type crashableLease struct {
 }
 
 func (l crashableLease) Renew(ctx context.Context) error { return l.process.call(ctx, l.lease.Renew) }
+
 func (l crashableLease) Release(ctx context.Context) error {
 	return l.process.call(ctx, l.lease.Release)
 }

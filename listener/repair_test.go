@@ -172,7 +172,8 @@ func TestARepairCanRunInTheLoopOfVerify(t *testing.T) {
 		keepRunning(t, l)
 		require.NoError(t, catchUpWithin(t, l, time.Minute))
 		s.setRow("order-1", "wrong")
-		for d := range listener.Verify(t.Context(), l, orderRows) {
+		for d, err := range listener.Verify(t.Context(), l, orderRows) {
+			require.NoError(t, err)
 			require.NoError(t, listener.Repair(t.Context(), l, orderRows, d.Stream))
 		}
 		require.Equal(t, "placed", s.row("order-1"))

@@ -5,7 +5,6 @@ import (
 
 	"github.com/google/uuid"
 	"google.golang.org/protobuf/encoding/protowire"
-	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
 
 	"github.com/goeventstore/eventstore/messages"
@@ -384,5 +383,5 @@ func optional(s string) *string {
 	if s == "" {
 		return nil
 	}
-	return proto.String(s)
+	return new(s)
 }

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"io"
 	"runtime"
+	"slices"
 	"strings"
 	"testing"
 	"testing/iotest"
@@ -42,7 +43,7 @@ func TestFramesOfARealServer(t *testing.T) {
 	}{
 		{
 			"identify", "18000000f5000000000000000000000000000000000108011202676f", messages.ID(unhex(t, "00000000000000000000000000000001")), nil,
-			messages.Of(messages.IdentifyClient, &pb.IdentifyClient{Version: proto.Int32(1), ConnectionName: proto.String("go")}),
+			messages.Of(messages.IdentifyClient, &pb.IdentifyClient{Version: proto.Int32(1), ConnectionName: new("go")}),
 		},
 		{"heartbeat", "120000000100000102030405060708090a0b0c0d0e0f", id, nil, messages.Raw(messages.HeartbeatRequest, nil)},
 		{"ping", "170000000300000102030405060708090a0b0c0d0e0f68656c6c6f", id, nil, messages.Raw(messages.Ping, []byte("hello"))},
@@ -52,7 +53,7 @@ func TestFramesOfARealServer(t *testing.T) {
 		},
 		{
 			"subscribe", "1c000000c000000000000000000000000000000000030a067476323962351000", messages.ID(unhex(t, "00000000000000000000000000000003")), nil,
-			messages.Of(messages.SubscribeToStream, &pb.SubscribeToStream{EventStreamId: proto.String("tv29b5"), ResolveLinkTos: proto.Bool(false)}),
+			messages.Of(messages.SubscribeToStream, &pb.SubscribeToStream{EventStreamId: new("tv29b5"), ResolveLinkTos: new(false)}),
 		},
 		{
 			"write", "480000008200000000000000000000000000000000040a0674763239623510ffffffffffffffffff011a1f0a1000112233445566778899aabbccddeeff120154180120002a027b7d32002001",
@@ -112,7 +113,7 @@ func TestReaderReturnsFramesForAnySizeOfReads(t *testing.T) {
 				f, err := r.Next()
 				require.NoError(t, err)
 				require.Equal(t, byte(i), f.ID[0])
-				require.Equal(t, bytes.Repeat([]byte{byte(i)}, i*37), f.Body[:len(f.Body):len(f.Body)])
+				require.Equal(t, bytes.Repeat([]byte{byte(i)}, i*37), slices.Clip(f.Body))
 			}
 			_, err := r.Next()
 			require.Equal(t, io.EOF, err)

@@ -83,7 +83,7 @@ func disordered() (all [][]byte) {
 		messages.AppendResolved(nil, 1, record, record, 139466877, 1)[3:], // without the key and length of the field
 	} {
 		fields := split(b)
-		all = append(all, b, append(b[:len(b):len(b)], 11<<3, 1), append(b[:len(b):len(b)], 0))
+		all = append(all, b, append(slices.Clip(b), 11<<3, 1), append(slices.Clip(b), 0))
 		for i := range fields {
 			without := slices.Delete(slices.Clone(fields), i, i+1)
 			last := i == len(fields)-1

@@ -1,6 +1,7 @@
 package messages
 
 import (
+	"slices"
 	"time"
 
 	"github.com/google/uuid"
@@ -86,9 +87,9 @@ func (e *EventRecord) Decode(b []byte, names *Names) error {
 		case 6<<3 | wire.Varint:
 			e.MetadataType = int32(f.Number)
 		case 7<<3 | wire.Text:
-			e.Data = f.Bytes[:len(f.Bytes):len(f.Bytes)]
+			e.Data = slices.Clip(f.Bytes)
 		case 8<<3 | wire.Text:
-			e.Metadata = f.Bytes[:len(f.Bytes):len(f.Bytes)]
+			e.Metadata = slices.Clip(f.Bytes)
 		case 9<<3 | wire.Varint:
 			e.Created = int64(f.Number)
 		case 10<<3 | wire.Varint:
@@ -133,11 +134,11 @@ func (e *EventRecord) decodeOrdered(b []byte, names *Names) bool {
 	}
 
 	if field, rest, ok := wire.CutField(b, 7<<3|wire.Text); ok {
-		e.Data = field[:len(field):len(field)]
+		e.Data = slices.Clip(field)
 		b = rest
 	}
 	if field, rest, ok := wire.CutField(b, 8<<3|wire.Text); ok {
-		e.Metadata = field[:len(field):len(field)]
+		e.Metadata = slices.Clip(field)
 		b = rest
 	}
 

@@ -1,6 +1,8 @@
 package messages
 
 import (
+	"slices"
+
 	"github.com/google/uuid"
 	"google.golang.org/protobuf/encoding/protowire"
 
@@ -101,9 +103,9 @@ func (e *NewEvent) decode(b []byte, names *Names) error {
 		case 4<<3 | wire.Varint:
 			e.MetadataType = int32(f.Number)
 		case 5<<3 | wire.Text:
-			e.Data = f.Bytes[:len(f.Bytes):len(f.Bytes)]
+			e.Data = slices.Clip(f.Bytes)
 		case 6<<3 | wire.Text:
-			e.Metadata = f.Bytes[:len(f.Bytes):len(f.Bytes)]
+			e.Metadata = slices.Clip(f.Bytes)
 		}
 	}
 	return malformed(f.Err, "NewEvent")

@@ -17,7 +17,7 @@ func TestFrameDecoderConsumesOnlyValidMessages(t *testing.T) {
 	// All bytes of an ID are equal, so that their order on the wire does not matter.
 	idOf := func(b byte) uuid.UUID { return uuid.UUID(slices.Repeat([]byte{b}, 16)) }
 	record := func(id uuid.UUID) *pb.EventRecord {
-		return &pb.EventRecord{EventStreamId: proto.String("orders"), EventId: id[:]}
+		return &pb.EventRecord{EventStreamId: new("orders"), EventId: id[:]}
 	}
 	encode := func(event, link *pb.EventRecord) []byte {
 		body, err := proto.MarshalOptions{AllowPartial: true}.Marshal(&pb.PersistentSubscriptionStreamEventAppeared{

@@ -137,7 +137,7 @@ func (f *fakeGroup) take(nc net.Conn, frame messages.Frame) {
 		f.used[frame.ID] = true
 		f.consumers[frame.ID] = &fakeConsumer{conn: nc, id: frame.ID, window: int(m.GetAllowedInFlightMessages()), out: map[int]outstanding{}}
 		f.send(nc, frame.ID, messages.Of(messages.PersistentSubscriptionConfirmation, &pb.PersistentSubscriptionConfirmation{
-			LastCommitPosition: proto.Int64(1), SubscriptionId: proto.String(both),
+			LastCommitPosition: proto.Int64(1), SubscriptionId: new(both),
 		}))
 	case messages.UnsubscribeFromStream:
 		if m := f.consumers[frame.ID]; m != nil {

@@ -8,8 +8,6 @@ import (
 	"strings"
 	"time"
 
-	"google.golang.org/protobuf/proto"
-
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/app/resubscribe"
 	"github.com/goeventstore/eventstore/internal/base/pause"
@@ -70,7 +68,7 @@ func (s *Subscription) sendJoin(ctx context.Context) (*transport.Exchange, error
 	request := messages.Of(messages.ConnectToPersistentSubscription, &pb.ConnectToPersistentSubscription{
 		SubscriptionId:          &s.cfg.Group,
 		EventStreamId:           &s.cfg.Stream,
-		AllowedInFlightMessages: proto.Int32(int32(s.sizing.size)),
+		AllowedInFlightMessages: new(int32(s.sizing.size)),
 	})
 
 	// The server sends no more than the window, but sends messages again when their timeout has passed. The exchange

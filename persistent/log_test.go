@@ -41,7 +41,7 @@ func TestFailuresAreLogged(t *testing.T) {
 			run(func() error { return &persistent.NackError{Delay: time.Millisecond} }), 0, map[string]int{"notice=Failed": 1},
 		},
 		"no acknowledgements": {func(ctx context.Context, _ *eventstore.Client, s *persistent.Subscription) error {
-			for range s.Messages(ctx) {
+			for range s.Messages(ctx) { //nolint:errcheck // the log is what counts
 				continue
 			}
 			return nil
@@ -50,7 +50,7 @@ func TestFailuresAreLogged(t *testing.T) {
 			if err := persistent.Delete(ctx, c, stream, group); err != nil {
 				return err
 			}
-			for range s.Messages(ctx) {
+			for range s.Messages(ctx) { //nolint:errcheck // the log is what counts
 				continue
 			}
 			return nil

@@ -54,7 +54,7 @@ func confirmJoin(tb testing.TB, p *scripted.Peer) messages.ID {
 
 func confirm(p *scripted.Peer, id messages.ID) {
 	p.SendRequest(id, messages.Of(messages.PersistentSubscriptionConfirmation, &pb.PersistentSubscriptionConfirmation{
-		LastCommitPosition: proto.Int64(1), SubscriptionId: proto.String(both), LastEventNumber: proto.Int64(9),
+		LastCommitPosition: proto.Int64(1), SubscriptionId: new(both), LastEventNumber: proto.Int64(9),
 	}))
 }
 

@@ -157,7 +157,7 @@ func TestAWorkingGroupOfADeletedStream(t *testing.T) {
 		for n := range 12 {
 			id := wantJoin(t, p)
 			p.SendRequest(id, messages.Of(messages.PersistentSubscriptionConfirmation, &pb.PersistentSubscriptionConfirmation{
-				LastCommitPosition: proto.Int64(1), SubscriptionId: proto.String(both), LastEventNumber: proto.Int64(math.MaxInt64),
+				LastCommitPosition: proto.Int64(1), SubscriptionId: new(both), LastEventNumber: proto.Int64(math.MaxInt64),
 			}))
 			switch n % 3 {
 			case 1:

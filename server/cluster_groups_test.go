@@ -28,7 +28,7 @@ func TestALeaderIsNotReadyBeforeItHasLoadedItsGroups(t *testing.T) {
 		for _, request := range []messages.Request{
 			messages.Of(messages.CreatePersistentSubscription, killedGroup("other", "g")),
 			messages.Of(messages.ConnectToPersistentSubscription,
-				&pb.ConnectToPersistentSubscription{EventStreamId: ptr("s"), SubscriptionId: ptr("g"), AllowedInFlightMessages: ptr(int32(1))}),
+				&pb.ConnectToPersistentSubscription{EventStreamId: new("s"), SubscriptionId: new("g"), AllowedInFlightMessages: new(int32(1))}),
 		} {
 			reason, _ := p.notHandled(p.call(request, "admin", "changeit"))
 			require.Equal(t, pb.NotHandled_NotReady, reason)

@@ -314,7 +314,7 @@ func TestGroupsAreTheLeaders(t *testing.T) {
 		member.ack(member.gets(got{subject: "0@s"}, got{subject: "1@s"})...)
 		f := c.to(others[0])
 		reason, _ := f.notHandled(f.call(messages.Of(messages.ConnectToPersistentSubscription,
-			&pb.ConnectToPersistentSubscription{EventStreamId: ptr("s"), SubscriptionId: ptr("g"), AllowedInFlightMessages: ptr(int32(10))})))
+			&pb.ConnectToPersistentSubscription{EventStreamId: new("s"), SubscriptionId: new("g"), AllowedInFlightMessages: new(int32(10))})))
 		require.Equal(t, pb.NotHandled_NotLeader, reason)
 
 		require.NoError(t, c.Kill(leader))
@@ -358,8 +358,6 @@ type gossiped struct {
 	EpochPosition         int64  `json:"epochPosition"`
 	EpochNumber           int    `json:"epochNumber"`
 }
-
-func ptr[T any](v T) *T { return &v }
 
 // gossip returns what a node knows about the cluster.
 func (c *testCluster) gossip(id int) []gossiped {

@@ -49,6 +49,6 @@ func TestDeletesWithMissingFields(t *testing.T) {
 	require.Equal(t, messages.BadRequest, a.command)
 	require.Equal(t, "Could not unwrap network package for command DeleteStream.\n", string(a.body))
 	// A missing version means 0, and a missing flag a soft delete.
-	require.Equal(t, messages.DeleteStreamCompleted, p.call(messages.Of(messages.DeleteStream, &pb.DeleteStream{EventStreamId: proto.String("s")})).command)
+	require.Equal(t, messages.DeleteStreamCompleted, p.call(messages.Of(messages.DeleteStream, &pb.DeleteStream{EventStreamId: new("s")})).command)
 	require.Equal(t, page{result: messages.ReadStreamNoStream, next: -1, last: 0, end: true}, p.forward("s", 0, 1))
 }

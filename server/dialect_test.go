@@ -94,13 +94,13 @@ func TestNumbersOf32Bits(t *testing.T) {
 	const large = 1 << 31
 	wide, narrow := run(t).peer(t), speaking(t, Dialect{Numbers32: true}).peer(t)
 	group := func(start int64) *pb.CreatePersistentSubscription {
-		return &pb.CreatePersistentSubscription{SubscriptionGroupName: proto.String("g"), EventStreamId: proto.String("s"), StartFrom: &start}
+		return &pb.CreatePersistentSubscription{SubscriptionGroupName: new("g"), EventStreamId: new("s"), StartFrom: &start}
 	}
 	requests := func(number int64) []messages.Request {
 		return []messages.Request{
 			&messages.Append{Stream: "s", Expected: number, Events: events("a")},
-			messages.Of(messages.DeleteStream, &pb.DeleteStream{EventStreamId: proto.String("s"), ExpectedVersion: &number}),
-			messages.Of(messages.TransactionStart, &pb.TransactionStart{EventStreamId: proto.String("s"), ExpectedVersion: &number}),
+			messages.Of(messages.DeleteStream, &pb.DeleteStream{EventStreamId: new("s"), ExpectedVersion: &number}),
+			messages.Of(messages.TransactionStart, &pb.TransactionStart{EventStreamId: new("s"), ExpectedVersion: &number}),
 			&messages.EventRead{Stream: "s", Number: number},
 			&messages.StreamRead{Stream: "s", From: number, Count: 1},
 			&messages.StreamRead{Stream: "s", From: number, Count: 1, Backward: true},
@@ -213,7 +213,7 @@ func TestDifferencesWithoutASwitch(t *testing.T) {
 			require.Equal(t, pb.OperationResult_WrongExpectedVersion, refused.GetResult())
 			require.Equal(t, c.deleteTells, refused.CurrentVersion != nil)
 			exists := core.ExpectStreamExists
-			a := p.call(messages.Of(messages.DeleteStream, &pb.DeleteStream{EventStreamId: proto.String("4"), ExpectedVersion: &exists}))
+			a := p.call(messages.Of(messages.DeleteStream, &pb.DeleteStream{EventStreamId: new("4"), ExpectedVersion: &exists}))
 			want := messages.BadRequest
 			if c.deletes4 {
 				want = messages.DeleteStreamCompleted
@@ -263,7 +263,7 @@ func (n *node) smallPrintOfGroups(t *testing.T, retries, opsManage, known bool) 
 	t.Helper()
 	p := n.peer(t)
 	create := messages.Of(messages.CreatePersistentSubscription, &pb.CreatePersistentSubscription{
-		SubscriptionGroupName: proto.String("g"), EventStreamId: proto.String("s"), BufferSize: proto.Int32(500),
+		SubscriptionGroupName: new("g"), EventStreamId: new("s"), BufferSize: proto.Int32(500),
 		ReadBatchSize: proto.Int32(20), LiveBufferSize: proto.Int32(500),
 	})
 	var created pb.CreatePersistentSubscriptionCompleted
@@ -276,7 +276,7 @@ func (n *node) smallPrintOfGroups(t *testing.T, retries, opsManage, known bool) 
 	}
 	require.Equal(t, want, created.GetResult())
 	connect := messages.Of(messages.ConnectToPersistentSubscription, &pb.ConnectToPersistentSubscription{
-		SubscriptionId: proto.String("g"), EventStreamId: proto.String("s"), AllowedInFlightMessages: proto.Int32(1),
+		SubscriptionId: new("g"), EventStreamId: new("s"), AllowedInFlightMessages: proto.Int32(1),
 	})
 	if known {
 		a := p.call(connect)
@@ -371,12 +371,12 @@ func TestZerosAreLeftOut(t *testing.T) {
 	const minusOne = "ffffffffffffffffff01"
 	golden(&messages.EventRead{Stream: "s", Number: 0}, "08021200") // there is an event, and it is empty
 	golden(messages.Raw(messages.Ping, []byte{0, 0}), "0000")
-	golden(messages.Of(messages.DeleteStream, &pb.DeleteStream{EventStreamId: proto.String("$x"), ExpectedVersion: proto.Int64(-2)}),
+	golden(messages.Of(messages.DeleteStream, &pb.DeleteStream{EventStreamId: new("$x"), ExpectedVersion: proto.Int64(-2)}),
 		fmt.Sprintf("0807120e%x18%s20%s", textAccessDenied, minusOne, minusOne))
 	golden(&messages.AllRead{Count: 1}, fmt.Sprintf("20%s28%s3003", minusOne, minusOne))
 	golden(messages.Of(messages.TransactionWrite, &pb.TransactionWrite{TransactionId: proto.Int64(1)}), "0801")
 
-	live := same(messages.Of(messages.SubscribeToStream, &pb.SubscribeToStream{EventStreamId: proto.String("s")}), 1)
+	live := same(messages.Of(messages.SubscribeToStream, &pb.SubscribeToStream{EventStreamId: new("s")}), 1)
 	same(&messages.Append{Stream: "s", Expected: core.ExpectNoStream, Events: []messages.NewEvent{{ID: eventID("a"), Type: "t"}}}, 1)
 	for _, p := range []*peer{plain, bare} {
 		require.Equal(t, messages.ResolvedEvent{
@@ -390,13 +390,13 @@ func TestZerosAreLeftOut(t *testing.T) {
 	same(&messages.EventRead{Stream: "s"}, 1)
 	same(&messages.AllRead{Count: 10}, 1, admin...)
 	same(&messages.AllRead{Commit: -1, Prepare: -1, Count: 10, Backward: true}, 1, admin...)
-	same(messages.Of(messages.TransactionStart, &pb.TransactionStart{EventStreamId: proto.String("t"), ExpectedVersion: proto.Int64(-2)}), 1)
+	same(messages.Of(messages.TransactionStart, &pb.TransactionStart{EventStreamId: new("t"), ExpectedVersion: proto.Int64(-2)}), 1)
 	same(messages.Of(messages.CreatePersistentSubscription, &pb.CreatePersistentSubscription{
-		SubscriptionGroupName: proto.String("g"), EventStreamId: proto.String("s"), BufferSize: proto.Int32(500),
+		SubscriptionGroupName: new("g"), EventStreamId: new("s"), BufferSize: proto.Int32(500),
 		ReadBatchSize: proto.Int32(20), LiveBufferSize: proto.Int32(500),
 	}), 1, admin...)
 	same(messages.Of(messages.ConnectToPersistentSubscription, &pb.ConnectToPersistentSubscription{
-		SubscriptionId: proto.String("g"), EventStreamId: proto.String("s"), AllowedInFlightMessages: proto.Int32(10),
+		SubscriptionId: new("g"), EventStreamId: new("s"), AllowedInFlightMessages: proto.Int32(10),
 	}), 2, admin...)
 	for _, command := range []messages.Command{
 		messages.SubscriptionConfirmation, messages.WriteEventsCompleted, messages.ReadStreamEventsForwardCompleted,
@@ -512,13 +512,13 @@ func TestNobodyAnonymous(t *testing.T) {
 	require.Equal(t, messages.ReadStreamSuccess, p.page(messages.StreamRead{Stream: "s", Count: 1}, "ops", "changeit").result)
 	require.Equal(t, messages.ReadEventAccessDenied, p.readEvent("s", 0).Result)
 	require.Equal(t, pb.OperationResult_AccessDenied, p.delete("s", core.ExpectAny, false).GetResult())
-	a := p.call(messages.Of(messages.SubscribeToStream, &pb.SubscribeToStream{EventStreamId: proto.String("s")}))
+	a := p.call(messages.Of(messages.SubscribeToStream, &pb.SubscribeToStream{EventStreamId: new("s")}))
 	require.Equal(t, messages.SubscriptionDropped, a.command)
 	var all messages.AllPage
 	require.NoError(t, all.Decode(p.call(&messages.AllRead{Count: 1}).body))
 	require.Equal(t, messages.ReadAllAccessDenied, all.Result)
 	var start pb.TransactionStartCompleted
-	p.call(messages.Of(messages.TransactionStart, &pb.TransactionStart{EventStreamId: proto.String("s"), ExpectedVersion: proto.Int64(-2)})).into(t, &start)
+	p.call(messages.Of(messages.TransactionStart, &pb.TransactionStart{EventStreamId: new("s"), ExpectedVersion: proto.Int64(-2)})).into(t, &start)
 	require.Equal(t, pb.OperationResult_AccessDenied, start.GetResult())
 
 	require.Equal(t, messages.Pong, p.call(messages.Raw(messages.Ping, nil)).command)

@@ -128,7 +128,7 @@ func TestFilteredReadsResolve(t *testing.T) {
 	p.links("links", "0@a-1")
 	var page pb.FilteredReadAllEventsCompleted
 	p.call(messages.Of(messages.FilteredReadAllEventsForward, &pb.FilteredReadAllEvents{
-		MaxCount: proto.Int32(100), ResolveLinkTos: proto.Bool(true), Filter: filterOf(pb.Filter_StreamId, pb.Filter_Prefix, "links"),
+		MaxCount: proto.Int32(100), ResolveLinkTos: new(true), Filter: filterOf(pb.Filter_StreamId, pb.Filter_Prefix, "links"),
 	}), admin...).into(t, &page)
 	require.Len(t, page.GetEvents(), 1)
 	require.Equal(t, "a-1", page.GetEvents()[0].GetEvent().GetEventStreamId())
@@ -196,7 +196,7 @@ func TestFilteredSubscriptions(t *testing.T) {
 			n := speaking(t, Dialect{Filtered: true})
 			p, w := n.peer(t), n.peer(t)
 			id := p.send(messages.Of(messages.FilteredSubscribeToStream, &pb.FilteredSubscribeToStream{
-				EventStreamId: proto.String(""), ResolveLinkTos: proto.Bool(false), CheckpointInterval: &c.interval,
+				EventStreamId: new(""), ResolveLinkTos: new(false), CheckpointInterval: &c.interval,
 				Filter: filterOf(pb.Filter_StreamId, pb.Filter_Prefix, "b"),
 			}), admin...)
 			a := p.reply(id)
@@ -252,7 +252,7 @@ func TestFilteredSubscriptionToOneStream(t *testing.T) {
 	n := speaking(t, Dialect{Filtered: true})
 	p, w := n.peer(t), n.peer(t)
 	subscribe := &pb.FilteredSubscribeToStream{
-		EventStreamId: proto.String("a-1"), CheckpointInterval: proto.Int32(2), Filter: filterOf(pb.Filter_EventType, pb.Filter_Prefix, "x"),
+		EventStreamId: new("a-1"), CheckpointInterval: proto.Int32(2), Filter: filterOf(pb.Filter_EventType, pb.Filter_Prefix, "x"),
 	}
 	id := p.send(messages.Of(messages.FilteredSubscribeToStream, subscribe))
 	require.Equal(t, messages.SubscriptionConfirmation, p.reply(id).command)
@@ -260,7 +260,7 @@ func TestFilteredSubscriptionToOneStream(t *testing.T) {
 	require.Equal(t, messages.CheckpointReached, p.reply(id).command)
 	require.Equal(t, messages.CheckpointReached, p.reply(id).command)
 	p.quiet()
-	subscribe.EventStreamId = proto.String("$x")
+	subscribe.EventStreamId = new("$x")
 	require.Equal(t, messages.SubscriptionDropped, p.call(messages.Of(messages.FilteredSubscribeToStream, subscribe)).command)
 }
 

@@ -12,7 +12,6 @@ import (
 
 	"github.com/google/uuid"
 	"github.com/stretchr/testify/require"
-	"google.golang.org/protobuf/proto"
 
 	"github.com/goeventstore/eventstore/internal/protocol/access"
 	"github.com/goeventstore/eventstore/messages"
@@ -115,14 +114,14 @@ func wireIDs(ids []uuid.UUID) (wire [][]byte) {
 func (m *memberPeer) ack(ids ...uuid.UUID) {
 	m.t.Helper()
 	m.write(frame(m.t, m.id, messages.Of(messages.PersistentSubscriptionAckEvents, &pb.PersistentSubscriptionAckEvents{
-		SubscriptionId: proto.String(m.stream + "::g"), ProcessedEventIds: wireIDs(ids),
+		SubscriptionId: new(m.stream + "::g"), ProcessedEventIds: wireIDs(ids),
 	})))
 }
 
 func (m *memberPeer) park(text string, ids ...uuid.UUID) {
 	m.t.Helper()
 	m.write(frame(m.t, m.id, messages.Of(messages.PersistentSubscriptionNakEvents, &pb.PersistentSubscriptionNakEvents{
-		SubscriptionId: proto.String(m.stream + "::g"), ProcessedEventIds: wireIDs(ids), Message: &text,
+		SubscriptionId: new(m.stream + "::g"), ProcessedEventIds: wireIDs(ids), Message: &text,
 		Action: pb.PersistentSubscriptionNakEvents_Park.Enum(),
 	})))
 }

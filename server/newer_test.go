@@ -68,7 +68,7 @@ func TestACommitOvertakesAWrite(t *testing.T) {
 			id := p.start("s", core.ExpectNoStream)
 			p.addTo(id, "a")
 			write := messages.Of(messages.TransactionWrite, &pb.TransactionWrite{TransactionId: &id, Events: []*pb.NewEvent{{
-				EventId: messages.AppendGUID(nil, events("b")[0].ID), EventType: proto.String("t"), Data: []byte("b"),
+				EventId: messages.AppendGUID(nil, events("b")[0].ID), EventType: new("t"), Data: []byte("b"),
 			}}})
 			commit := messages.Of(messages.TransactionCommit, &pb.TransactionCommit{TransactionId: &id})
 			p.write(append(frame(t, p.id(), write, admin...), frame(t, p.id(), commit, admin...)...))
@@ -114,8 +114,8 @@ func TestPermissionsComeBeforeTheState(t *testing.T) {
 	text := proto.String
 	requests := map[string]messages.Request{
 		"write":       &messages.Append{Stream: "$s", Expected: core.ExpectAny, Events: events("a")},
-		"delete":      messages.Of(messages.DeleteStream, &pb.DeleteStream{EventStreamId: text("$s"), ExpectedVersion: proto.Int64(core.ExpectAny)}),
-		"transaction": messages.Of(messages.TransactionStart, &pb.TransactionStart{EventStreamId: text("$s"), ExpectedVersion: proto.Int64(core.ExpectAny)}),
+		"delete":      messages.Of(messages.DeleteStream, &pb.DeleteStream{EventStreamId: text("$s"), ExpectedVersion: new(core.ExpectAny)}),
+		"transaction": messages.Of(messages.TransactionStart, &pb.TransactionStart{EventStreamId: text("$s"), ExpectedVersion: new(core.ExpectAny)}),
 		"event":       &messages.EventRead{Stream: "$s"},
 		"stream":      &messages.StreamRead{Stream: "$s", Count: 1},
 		"all":         &messages.AllRead{Count: 1},

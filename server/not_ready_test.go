@@ -25,7 +25,7 @@ func (m *memberPeer) refusesAllReads() {
 	m.park("why", uuid.New())
 	notReady(m.reply(m.id))
 	notReady(m.call(messages.Raw(messages.UnsubscribeFromStream, nil)))
-	notReady(m.call(messages.Of(messages.SubscribeToStream, &pb.SubscribeToStream{EventStreamId: ptr("s"), ResolveLinkTos: ptr(false)})))
+	notReady(m.call(messages.Of(messages.SubscribeToStream, &pb.SubscribeToStream{EventStreamId: new("s"), ResolveLinkTos: new(false)})))
 	require.Equal(m.t, messages.Pong, m.call(messages.Raw(messages.Ping, nil)).command)
 }
 

@@ -8,7 +8,6 @@ import (
 	"testing/synctest"
 
 	"github.com/stretchr/testify/require"
-	"google.golang.org/protobuf/proto"
 
 	"github.com/goeventstore/eventstore/internal/testkit/memnet"
 	"github.com/goeventstore/eventstore/messages"
@@ -38,7 +37,7 @@ func TestNoAuthAllowsEverythingAndKeepsTheOrder(t *testing.T) {
 
 		id := p.start("s", core.ExpectNoStream)
 		write := messages.Of(messages.TransactionWrite, &pb.TransactionWrite{TransactionId: &id, Events: []*pb.NewEvent{{
-			EventId: messages.AppendGUID(nil, events("a")[0].ID), EventType: proto.String("t"), Data: []byte("a"),
+			EventId: messages.AppendGUID(nil, events("a")[0].ID), EventType: new("t"), Data: []byte("a"),
 		}}})
 		commit := messages.Of(messages.TransactionCommit, &pb.TransactionCommit{TransactionId: &id})
 		p.write(append(frame(t, p.id(), write), frame(t, p.id(), commit)...))

@@ -254,7 +254,7 @@ func (p *peer) metadata(stream, json string) messages.AppendCompleted {
 func (p *peer) delete(stream string, expected int64, hard bool, credentials ...string) *pb.DeleteStreamCompleted {
 	p.t.Helper()
 	a := p.call(messages.Of(messages.DeleteStream, &pb.DeleteStream{
-		EventStreamId: &stream, ExpectedVersion: &expected, RequireLeader: proto.Bool(true), HardDelete: &hard,
+		EventStreamId: &stream, ExpectedVersion: &expected, RequireLeader: new(true), HardDelete: &hard,
 	}), credentials...)
 	require.Equal(p.t, messages.DeleteStreamCompleted, a.command, "%s", a.body)
 	var m pb.DeleteStreamCompleted
@@ -264,7 +264,7 @@ func (p *peer) delete(stream string, expected int64, hard bool, credentials ...s
 
 func (p *peer) subscribe(stream string, credentials ...string) (messages.ID, *pb.SubscriptionConfirmation) {
 	p.t.Helper()
-	id := p.send(messages.Of(messages.SubscribeToStream, &pb.SubscribeToStream{EventStreamId: &stream, ResolveLinkTos: proto.Bool(false)}), credentials...)
+	id := p.send(messages.Of(messages.SubscribeToStream, &pb.SubscribeToStream{EventStreamId: &stream, ResolveLinkTos: new(false)}), credentials...)
 	a := p.reply(id)
 	require.Equal(p.t, messages.SubscriptionConfirmation, a.command, "%s", a.body)
 	var m pb.SubscriptionConfirmation

@@ -22,7 +22,7 @@ func TestHardDeletesOfAnOlderServer(t *testing.T) {
 	tests := map[string]func(p *scripted.Peer, id messages.ID){
 		"before": func(p *scripted.Peer, id messages.ID) {
 			p.SendRequest(id, messages.Of(messages.SubscriptionConfirmation, &pb.SubscriptionConfirmation{
-				LastCommitPosition: proto.Int64(1), LastEventNumber: proto.Int64(messages.DeletedNumber32),
+				LastCommitPosition: proto.Int64(1), LastEventNumber: new(messages.DeletedNumber32),
 			}))
 		},
 		"while followed": func(p *scripted.Peer, id messages.ID) {

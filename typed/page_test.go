@@ -22,8 +22,10 @@ func TestAPanicInALargePageReachesTheCaller(t *testing.T) {
 		count, recovered := 0, make(chan any)
 		go func() {
 			defer func() { recovered <- recover() }()
-			for range typed.EventsOfPage(r, page) {
-				count++
+			for _, err := range typed.EventsOfPage(r, page) {
+				if err == nil {
+					count++
+				}
 			}
 		}()
 		require.Equal(t, want, <-recovered)

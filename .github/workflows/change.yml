@@ -19,18 +19,17 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        go: ["1.26", "1.27"] # the two newest releases
-        steps: [tests external programs, race]
-        include:
-          - go: "1.26" # these check the source, so once is enough
-            steps: lint generated api modules places
+        steps: [tests external programs, race, lint generated api modules places]
     steps:
       - uses: actions/checkout@v5
         with:
           fetch-depth: 0 # the step api compares with the released commits
       - uses: actions/setup-go@v6
         with:
-          go-version: ${{ matrix.go }}
+          go-version: "1.27"
           cache-dependency-path: "**/go.sum"
+      - uses: actions/setup-node@v5
+        with:
+          node-version: "26"
       - run: sudo apt-get update && sudo apt-get install -y postgresql
       - run: .ci/run setup ${{ matrix.steps }}

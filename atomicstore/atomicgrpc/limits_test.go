@@ -40,7 +40,7 @@ func (c *client) failure(reason string) *atomicpb.ResultProto {
 func TestAClientSeesNoOtherStream(t *testing.T) {
 	bubble(t, func(t *testing.T, es *eventstore.Client) {
 		c := serveOn(t, es, config{})()
-		m := &atomicpb.StoreIfValidProto{ScopeId: proto.String("1"), EventType: proto.String("$>"), Event: []byte("0@other")}
+		m := &atomicpb.StoreIfValidProto{ScopeId: new("1"), EventType: new("$>"), Event: []byte("0@other")}
 		require.NoError(t, c.Send(&atomicpb.AtomicStoreMessageProto{Message: &atomicpb.AtomicStoreMessageProto_StoreIfValid{StoreIfValid: m}}))
 		c.failure("are reserved for the server")
 

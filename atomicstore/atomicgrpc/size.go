@@ -53,7 +53,7 @@ func (c *conversation) checkSize(m *atomicpb.AtomicStoreMessageProto) error {
 // lists the stream's earlier events, which r must already hold, followed by the new event.
 func (c *conversation) checkAccepted(m *atomicpb.StoreIfValidProto, r *atomicpb.ResultProto) error {
 	return c.checkSize(resultMessage(&atomicpb.ResultProto{
-		WasAccepted: proto.Bool(true), ProspectiveEvent: m.GetEvent(), Meta: r.GetMeta(), ScopeId: m.ScopeId, RequestId: m.RequestId,
+		WasAccepted: new(true), ProspectiveEvent: m.GetEvent(), Meta: r.GetMeta(), ScopeId: m.ScopeId, RequestId: m.RequestId,
 		StoredEventList:  append(slices.Clip(r.GetStoredEventList()), m.GetEvent()),
 		StoredEventTypes: append(slices.Clip(r.GetStoredEventTypes()), m.GetEventType()),
 	}))
@@ -72,8 +72,8 @@ func (c *conversation) fit(r *atomicpb.ResultProto) *atomicpb.ResultProto {
 		if r.GetReason() != "" {
 			reason += "; the event was not accepted: " + r.GetReason()
 		}
-		r.Failed = proto.Bool(true)
-		r.MaybeStored = proto.Bool(r.GetWasAccepted())
+		r.Failed = new(true)
+		r.MaybeStored = new(r.GetWasAccepted())
 		r.Reason = &reason
 	}
 
@@ -89,5 +89,5 @@ func shorten(text *string) *string {
 	if text == nil || len(*text) <= maxText {
 		return text
 	}
-	return proto.String(strings.ToValidUTF8((*text)[:maxText], ""))
+	return new(strings.ToValidUTF8((*text)[:maxText], ""))
 }

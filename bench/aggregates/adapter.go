@@ -88,7 +88,7 @@ func (i *iterator) Value() (core.Event, error) {
 
 func (i *iterator) Close() {
 	if i.more != nil {
-		for range i.more { //nolint:revive // it waits for the goroutine
+		for range i.more {
 		}
 	}
 }

@@ -60,7 +60,7 @@ func TestLogFilterDropsWhatWorkersLogThemselves(t *testing.T) {
 			synctest.Wait()
 		}
 		for range owners {
-			<-ended
+			require.NoError(t, <-ended)
 		}
 		_, err = client.ReadEvent(t.Context(), "parked", eventstore.At(0))
 		require.NoError(t, err)

@@ -426,7 +426,7 @@ func testList(t *testing.T, open func(t *testing.T) eventsrc.Storage) {
 	require.Equal(t, want[1:2], all(prefix+"-b%"), "the prefix must not be treated as a pattern")
 	require.Empty(t, all(prefix+"-d"))
 
-	for range storage.Streams(t.Context(), prefix) {
+	for range storage.Streams(t.Context(), prefix) { //nolint:errcheck // the loop above has checked the results
 		break // check that the iterator copes with an early exit
 	}
 

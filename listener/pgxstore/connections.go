@@ -2,7 +2,6 @@ package pgxstore
 
 import (
 	"context"
-	"reflect"
 	"sync"
 	"time"
 
@@ -40,12 +39,8 @@ func release(pool *pgxpool.Pool, conn *pgxpool.Conn) {
 }
 
 // canCopy reports whether we can pass the pool's configuration to pgxpool.NewWithConfig, which panics if the pool was
-// created by pgxpool.New2. We detect such a pool by reflection, because this package must also compile with pgx 5.13,
-// which has neither New2 nor its options.
-func canCopy(pool *pgxpool.Pool) bool {
-	options := reflect.ValueOf(pool.Config()).Elem().FieldByName("New2Options")
-	return !options.IsValid() || options.IsZero()
-}
+// created by pgxpool.New2.
+func canCopy(pool *pgxpool.Pool) bool { return pool.Config().New2Options == nil }
 
 // fresh gets brand-new connections from the application's pool, and closes them after use. We retry a transaction on
 // one when a schema migration may have broken the prepared statements of the old connections. It is a fallback for

@@ -1,5 +1,3 @@
-//go:build pgxnew2
-
 package pgxstore_test
 
 import (
@@ -11,7 +9,7 @@ import (
 	"github.com/goeventstore/eventstore/listener/pgxstore"
 )
 
-// openOnNew2 opens a store on a pool of pgxpool.New2, which needs pgx 5.14.
+// openOnNew2 opens a store on a pool of pgxpool.New2.
 func openOnNew2(t *testing.T, source string, size int32) (*pgxstore.Store, *pgxpool.Pool) {
 	t.Helper()
 	pool, err := pgxpool.New2(t.Context(), source, pgxpool.Options{MaxConns: size, AfterConnect: prepareAdd})

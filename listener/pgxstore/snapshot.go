@@ -41,8 +41,8 @@ func isPlain(t reflect.Type) bool {
 		if t == reflect.TypeFor[time.Time]() { // safe to copy, because the Location that it points to never changes
 			return true
 		}
-		for i := range t.NumField() {
-			if !isPlain(t.Field(i).Type) {
+		for field := range t.Fields() {
+			if !isPlain(field.Type) {
 				return false
 			}
 		}

@@ -125,8 +125,8 @@ func TestAnAppendFollowsOthersOnlyOnTheirConnection(t *testing.T) {
 		require.NoError(t, err)
 		leader := netip.MustParseAddrPort(direct.Addr)
 		info, err := proto.Marshal(&pb.LeaderInfo{
-			ExternalTcpAddress: proto.String(leader.Addr().String()), ExternalTcpPort: proto.Int32(int32(leader.Port())),
-			HttpAddress: proto.String(""), HttpPort: proto.Int32(0),
+			ExternalTcpAddress: new(leader.Addr().String()), ExternalTcpPort: new(int32(leader.Port())),
+			HttpAddress: new(""), HttpPort: proto.Int32(0),
 		})
 		require.NoError(t, err)
 		notLeader, err := proto.Marshal(&pb.NotHandled{Reason: pb.NotHandled_NotLeader.Enum(), AdditionalInfo: info})

@@ -8,7 +8,6 @@ import (
 
 	"github.com/google/uuid"
 	"github.com/stretchr/testify/require"
-	"google.golang.org/protobuf/proto"
 
 	es "github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/protocol/rpc"
@@ -95,7 +94,7 @@ func TestADeleteThatAProxyHasLostMayBeApplied(t *testing.T) {
 		p := newPeer(t, startScripted(t, "26.1.0", script{"Delete": func(scriptedCall) *rpc.Status {
 			return rpc.NewStatus(rpc.Internal, "stream terminated by RST_STREAM")
 		}}).Dial, scriptedAddr)
-		p.send(1, messages.Of(messages.DeleteStream, &pb.DeleteStream{EventStreamId: proto.String("a")}))
+		p.send(1, messages.Of(messages.DeleteStream, &pb.DeleteStream{EventStreamId: new("a")}))
 		var m pb.DeleteStreamCompleted
 		require.NoError(t, p.next(messages.DeleteStreamCompleted).Unmarshal(&m))
 		require.Equal(t, messages.CommitTimeout, m.GetResult())

@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
-	"google.golang.org/protobuf/proto"
 
 	es "github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/testkit/grpcproxy"
@@ -103,7 +102,7 @@ func TestTheResetOfACallThatNobodyReadsMakesTheNodeUnverified(t *testing.T) {
 	on261(t, func(t *testing.T, w *world) {
 		p := w.proxy(t, grpcproxy.Limits{})
 		client := newPeer(t, p.Dial, scriptedAddr)
-		client.send(1, messages.Of(messages.SubscribeToStream, &pb.SubscribeToStream{EventStreamId: proto.String("a"), ResolveLinkTos: proto.Bool(false)}))
+		client.send(1, messages.Of(messages.SubscribeToStream, &pb.SubscribeToStream{EventStreamId: new("a"), ResolveLinkTos: new(false)}))
 		old := openCalls(p, callRead)[0] // the bridge waits until the client reads the confirmation
 		p.Route(w.startAnother(t))
 		old.End(http.StatusBadGateway)

@@ -48,6 +48,7 @@ func (r *recordingTB) FailNow()                          { r.failed = true } // 
 func (r *recordingTB) Error(args ...any)                 { r.Log(args...); r.Fail() }
 func (r *recordingTB) Errorf(format string, args ...any) { r.Logf(format, args...); r.Fail() }
 func (r *recordingTB) Log(args ...any)                   { r.log = append(r.log, fmt.Sprint(args...)) }
+
 func (r *recordingTB) Logf(format string, args ...any) {
 	r.log = append(r.log, fmt.Sprintf(format, args...))
 }

@@ -136,7 +136,7 @@ func TestABrokenGroupIsCaught(t *testing.T) {
 		}), "expected it to be parked"},
 		"exceeds the window": {toServer(messages.ConnectToPersistentSubscription, 1, func(b []byte) []byte {
 			return rewrite(b, func(m *pb.ConnectToPersistentSubscription) {
-				m.AllowedInFlightMessages = proto.Int32(m.GetAllowedInFlightMessages() + 1)
+				m.AllowedInFlightMessages = new(m.GetAllowedInFlightMessages() + 1)
 			})
 		}), "its window is"},
 		"sends a message twice": {fromServer(20, func(b []byte) [][]byte { return [][]byte{b, b} }), "the previous delivery was"},
@@ -146,7 +146,7 @@ func TestABrokenGroupIsCaught(t *testing.T) {
 		}), "delivered with 0 retries"},
 		"counts retries twice": {fromServer(1, func(b []byte) [][]byte {
 			return [][]byte{rewriteFrame(b, func(m *pb.PersistentSubscriptionStreamEventAppeared) {
-				m.RetryCount = proto.Int32(2 * m.GetRetryCount())
+				m.RetryCount = new(2 * m.GetRetryCount())
 			})}
 		}), "delivered with 2 retries"},
 		"RoundRobin prefers one consumer":     {replaceStrategy(persistent.StrategyRoundRobin, persistent.StrategyDispatchToSingle), "both have room"},
@@ -245,14 +245,14 @@ func replaceStrategy(of, other persistent.Strategy) func() frameFilter {
 	create := toServer(messages.CreatePersistentSubscription, 1, func(b []byte) []byte {
 		return rewrite(b, func(m *pb.CreatePersistentSubscription) {
 			if m.GetNamedConsumerStrategy() == string(of) {
-				m.NamedConsumerStrategy = proto.String(string(other))
+				m.NamedConsumerStrategy = new(string(other))
 			}
 		})
 	})
 	update := toServer(messages.UpdatePersistentSubscription, 1, func(b []byte) []byte {
 		return rewrite(b, func(m *pb.UpdatePersistentSubscription) {
 			if m.GetNamedConsumerStrategy() == string(of) {
-				m.NamedConsumerStrategy = proto.String(string(other))
+				m.NamedConsumerStrategy = new(string(other))
 			}
 		})
 	})

@@ -13,7 +13,6 @@ import (
 
 	"github.com/cenkalti/backoff/v4"
 	"github.com/stretchr/testify/require"
-	"google.golang.org/protobuf/proto"
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/eventstoretest"
@@ -140,7 +139,7 @@ func (h *clusterHistory) watchIdleClient(t *testing.T, s embeddedTarget) (stop f
 	ctx, cancel := context.WithCancel(t.Context())
 	var running sync.WaitGroup
 	running.Go(func() {
-		subscribe := messages.Of(messages.SubscribeToStream, &pb.SubscribeToStream{EventStreamId: proto.String("nobody's"), ResolveLinkTos: new(bool)})
+		subscribe := messages.Of(messages.SubscribeToStream, &pb.SubscribeToStream{EventStreamId: new("nobody's"), ResolveLinkTos: new(bool)})
 		for ctx.Err() == nil {
 			x, err := c.Transport().Open(ctx, subscribe, transport.Window{Frames: 10, Bytes: 1000})
 			for err == nil {

@@ -54,7 +54,7 @@ func TestALostLeadTakesEverythingAlong(t *testing.T) {
 		number, err := strconv.ParseInt(port, 10, 32)
 		require.NoError(t, err)
 		info, err := proto.Marshal(&pb.LeaderInfo{
-			ExternalTcpAddress: &host, ExternalTcpPort: proto.Int32(int32(number)), HttpAddress: &host, HttpPort: proto.Int32(1),
+			ExternalTcpAddress: &host, ExternalTcpPort: new(int32(number)), HttpAddress: &host, HttpPort: proto.Int32(1),
 		})
 		require.NoError(t, err)
 		rejection, err := proto.Marshal(&pb.NotHandled{Reason: pb.NotHandled_NotLeader.Enum(), AdditionalInfo: info})

@@ -115,21 +115,21 @@ func TestScavengeAnswers(t *testing.T) {
 			nil,
 		},
 		"in progress": {
-			&pb.ScavengeDatabaseCompleted{Result: pb.ScavengeDatabaseCompleted_InProgress.Enum(), Error: proto.String("Scavenge already in progress."), TotalTimeMs: proto.Int32(0), TotalSpaceSaved: proto.Int64(0)},
+			&pb.ScavengeDatabaseCompleted{Result: pb.ScavengeDatabaseCompleted_InProgress.Enum(), Error: new("Scavenge already in progress."), TotalTimeMs: proto.Int32(0), TotalSpaceSaved: proto.Int64(0)},
 			eventstore.ScavengeResult{},
 			eventstore.ErrScavengeInProgress,
 		},
 		"denied": {
-			&pb.ScavengeDatabaseCompleted{Result: pb.ScavengeDatabaseCompleted_Failed.Enum(), Error: proto.String("Access denied."), TotalTimeMs: proto.Int32(6), TotalSpaceSaved: proto.Int64(0)},
+			&pb.ScavengeDatabaseCompleted{Result: pb.ScavengeDatabaseCompleted_Failed.Enum(), Error: new("Access denied."), TotalTimeMs: proto.Int32(6), TotalSpaceSaved: proto.Int64(0)},
 			eventstore.ScavengeResult{},
 			eventstore.ErrAccessDenied,
 		},
 		"started": {
-			&pb.ScavengeDatabaseResponse{Result: pb.ScavengeDatabaseResponse_Started.Enum(), ScavengeId: proto.String("id")},
+			&pb.ScavengeDatabaseResponse{Result: pb.ScavengeDatabaseResponse_Started.Enum(), ScavengeId: new("id")},
 			eventstore.ScavengeResult{ID: "id"},
 			nil,
 		},
-		"started, zeros left out": {&pb.ScavengeDatabaseResponse{ScavengeId: proto.String("id")}, eventstore.ScavengeResult{ID: "id"}, nil},
+		"started, zeros left out": {&pb.ScavengeDatabaseResponse{ScavengeId: new("id")}, eventstore.ScavengeResult{ID: "id"}, nil},
 		"one runs":                {&pb.ScavengeDatabaseResponse{Result: pb.ScavengeDatabaseResponse_InProgress.Enum()}, eventstore.ScavengeResult{}, eventstore.ErrScavengeInProgress},
 		"unauthorized":            {&pb.ScavengeDatabaseResponse{Result: pb.ScavengeDatabaseResponse_Unauthorized.Enum()}, eventstore.ScavengeResult{}, eventstore.ErrAccessDenied},
 	} {

@@ -101,7 +101,7 @@ func (p *nodes) follow(l *playedConn, n *playedNode, f messages.Frame) (reply me
 	case messages.SubscribeToStream: // every node accepts this
 		l.subs[f.ID] = p.written
 		return messages.Of(messages.SubscriptionConfirmation, &pb.SubscriptionConfirmation{
-			LastCommitPosition: proto.Int64(0), LastEventNumber: proto.Int64(p.written - 1),
+			LastCommitPosition: proto.Int64(0), LastEventNumber: new(p.written - 1),
 		}), true
 	case messages.ConnectToPersistentSubscription:
 		if n.state != "Leader" {
@@ -109,7 +109,7 @@ func (p *nodes) follow(l *playedConn, n *playedNode, f messages.Frame) (reply me
 		}
 		l.members[f.ID] = struct{}{}
 		return messages.Of(messages.PersistentSubscriptionConfirmation, &pb.PersistentSubscriptionConfirmation{
-			LastCommitPosition: proto.Int64(0), SubscriptionId: proto.String("s::g"),
+			LastCommitPosition: proto.Int64(0), SubscriptionId: new("s::g"),
 		}), true
 	case messages.UnsubscribeFromStream:
 		delete(l.subs, f.ID)
@@ -130,8 +130,8 @@ func (p *nodes) page(f messages.Frame) messages.Request {
 	from := read.GetFromEventNumber()
 	to := min(from+int64(read.GetMaxCount()), p.written)
 	page := &pb.ReadStreamEventsCompleted{
-		Result: pb.ReadStreamEventsCompleted_Success.Enum(), NextEventNumber: proto.Int64(max(from, to)), LastEventNumber: proto.Int64(p.written - 1),
-		IsEndOfStream: proto.Bool(to == p.written || from > to), LastCommitPosition: proto.Int64(0),
+		Result: pb.ReadStreamEventsCompleted_Success.Enum(), NextEventNumber: new(max(from, to)), LastEventNumber: new(p.written - 1),
+		IsEndOfStream: new(to == p.written || from > to), LastCommitPosition: proto.Int64(0),
 	}
 	for number := from; number < to; number++ {
 		page.Events = append(page.Events, &pb.ResolvedIndexedEvent{Event: playedEvent(number)})

@@ -61,7 +61,7 @@ func opening(p *scripted.Peer, opened func(f messages.Frame) bool) {
 		case messages.ReadStreamEventsForward:
 			p.SendRequest(f.ID, messages.Of(messages.ReadStreamEventsForwardCompleted, &pb.ReadStreamEventsCompleted{
 				Result: pb.ReadStreamEventsCompleted_NoStream.Enum(), NextEventNumber: proto.Int64(-1), LastEventNumber: proto.Int64(-1),
-				IsEndOfStream: proto.Bool(true), LastCommitPosition: proto.Int64(0),
+				IsEndOfStream: new(true), LastCommitPosition: proto.Int64(0),
 			}))
 		case messages.Ping:
 			p.Send(messages.Pong, f.ID, "")
@@ -79,7 +79,7 @@ func confirmed(p *scripted.Peer, f messages.Frame) {
 		return
 	}
 	p.SendRequest(f.ID, messages.Of(messages.PersistentSubscriptionConfirmation, &pb.PersistentSubscriptionConfirmation{
-		LastCommitPosition: proto.Int64(0), SubscriptionId: proto.String("s::g"),
+		LastCommitPosition: proto.Int64(0), SubscriptionId: new("s::g"),
 	}))
 }
 

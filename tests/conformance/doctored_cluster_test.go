@@ -56,7 +56,7 @@ func TestClusterReplayFindsWhatIsWrong(t *testing.T) {
 			return changed(first(messages.NotHandled, lines), func(m *pb.NotHandled) { m.Reason = pb.NotHandled_NotReady.Enum() })(t, lines)
 		}, []string{"reason"}},
 		"port of the leader":      {"slave-write-require-master", hint(func(i *pb.LeaderInfo) { *i.ExternalTcpPort++ }), []string{"additional_info.external_tcp_port"}},
-		"host of the leader":      {"slave-write-require-master", hint(func(i *pb.LeaderInfo) { i.HttpAddress = proto.String("elsewhere") }), []string{"additional_info.http_address"}},
+		"host of the leader":      {"slave-write-require-master", hint(func(i *pb.LeaderInfo) { i.HttpAddress = new("elsewhere") }), []string{"additional_info.http_address"}},
 		"additional port for TLS": {"slave-write-require-master", hint(func(i *pb.LeaderInfo) { i.ExternalSecureTcpPort = proto.Int32(1) }), []string{"additional_info.external_secure_tcp_port"}},
 		"port for TLS is missing": {"secure-not-master", hint(func(i *pb.LeaderInfo) { i.ExternalSecureTcpPort = nil }), []string{"additional_info.external_secure_tcp_port"}},
 		"event from a clone": {"clone-requests", func(t *testing.T, lines []line) []line {

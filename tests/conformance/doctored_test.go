@@ -40,7 +40,7 @@ func TestReplayFindsWhatIsWrong(t *testing.T) {
 			want:   []difference{{59, "error", absent, `""`}},
 		},
 		"additional field in the recording": {
-			tamper: changed(14, func(m *pb.WriteEventsCompleted) { m.Message = proto.String("") }),
+			tamper: changed(14, func(m *pb.WriteEventsCompleted) { m.Message = new("") }),
 			want:   []difference{{14, "message", `""`, absent}},
 		},
 		"nested message is missing": {
@@ -244,7 +244,7 @@ func TestLearned(t *testing.T) {
 		messages.TransactionCommit:    &pb.TransactionCommit{TransactionId: proto.Int64(1000)},
 		messages.ReadEvent:            &pb.ReadEvent{EventStreamId: &stream},
 		messages.PersistentSubscriptionAckEvents: &pb.PersistentSubscriptionAckEvents{
-			SubscriptionId: proto.String("s"), ProcessedEventIds: [][]byte{id},
+			SubscriptionId: new("s"), ProcessedEventIds: [][]byte{id},
 		},
 	} {
 		body, err := proto.MarshalOptions{AllowPartial: true}.Marshal(m)

@@ -18,11 +18,11 @@ import (
 // groupOf returns the settings of the official client for the group g, starting at the beginning of the stream.
 func groupOf(stream string, change ...func(*pb.CreatePersistentSubscription)) *pb.CreatePersistentSubscription {
 	m := &pb.CreatePersistentSubscription{
-		SubscriptionGroupName: proto.String("g"), EventStreamId: &stream, ResolveLinkTos: proto.Bool(false), StartFrom: proto.Int64(0),
-		MessageTimeoutMilliseconds: proto.Int32(30_000), RecordStatistics: proto.Bool(false), LiveBufferSize: proto.Int32(500),
-		ReadBatchSize: proto.Int32(20), BufferSize: proto.Int32(500), MaxRetryCount: proto.Int32(10), PreferRoundRobin: proto.Bool(true),
+		SubscriptionGroupName: new("g"), EventStreamId: &stream, ResolveLinkTos: new(false), StartFrom: proto.Int64(0),
+		MessageTimeoutMilliseconds: proto.Int32(30_000), RecordStatistics: new(false), LiveBufferSize: proto.Int32(500),
+		ReadBatchSize: proto.Int32(20), BufferSize: proto.Int32(500), MaxRetryCount: proto.Int32(10), PreferRoundRobin: new(true),
 		CheckpointAfterTime: proto.Int32(2000), CheckpointMaxCount: proto.Int32(1000), CheckpointMinCount: proto.Int32(10),
-		SubscriberMaxCount: proto.Int32(0), NamedConsumerStrategy: proto.String("RoundRobin"),
+		SubscriberMaxCount: proto.Int32(0), NamedConsumerStrategy: new("RoundRobin"),
 	}
 	for _, c := range change {
 		c(m)
@@ -164,14 +164,14 @@ func (c *consumer) ack(got ...message) { c.ackAs(c.id, got...) }
 func (c *consumer) ackAs(id messages.ID, got ...message) {
 	c.t.Helper()
 	c.write(c.frame(id, messages.Of(messages.PersistentSubscriptionAckEvents, &pb.PersistentSubscriptionAckEvents{
-		SubscriptionId: proto.String(c.stream + "::g"), ProcessedEventIds: idsOf(got...),
+		SubscriptionId: new(c.stream + "::g"), ProcessedEventIds: idsOf(got...),
 	})))
 }
 
 func (c *consumer) nak(action pb.PersistentSubscriptionNakEvents_NakAction, text string, got ...message) {
 	c.t.Helper()
 	c.write(c.frame(c.id, messages.Of(messages.PersistentSubscriptionNakEvents, &pb.PersistentSubscriptionNakEvents{
-		SubscriptionId: proto.String(c.stream + "::g"), ProcessedEventIds: idsOf(got...), Message: &text, Action: &action,
+		SubscriptionId: new(c.stream + "::g"), ProcessedEventIds: idsOf(got...), Message: &text, Action: &action,
 	})))
 }
 
@@ -217,7 +217,7 @@ func TestGroupResults(t *testing.T) {
 		return groupOf(stream, func(m *pb.CreatePersistentSubscription) {
 			m.NamedConsumerStrategy = &name
 			if name == "Nope" {
-				m.SubscriptionGroupName = proto.String("h")
+				m.SubscriptionGroupName = new("h")
 			}
 		})
 	}
@@ -304,7 +304,7 @@ func TestGroupWindow(t *testing.T) {
 		return
 	}
 	for _, r := range []messages.Request{
-		messages.Of(messages.PersistentSubscriptionAckEvents, &pb.PersistentSubscriptionAckEvents{SubscriptionId: proto.String(stream + "::g")}),
+		messages.Of(messages.PersistentSubscriptionAckEvents, &pb.PersistentSubscriptionAckEvents{SubscriptionId: new(stream + "::g")}),
 		messages.Raw(messages.PersistentSubscriptionAckEvents, []byte("\x0a\x01x\x12\x01y")),
 	} {
 		p.refused(p.call(r), "PersistentSubscriptionAckEvents")
@@ -455,7 +455,7 @@ func TestGroupPinned(t *testing.T) {
 	srv := serve(t)
 	p, q := dialPeer(t, srv), dialPeer(t, srv)
 	stream := newStream("group")
-	p.group(stream, func(m *pb.CreatePersistentSubscription) { m.NamedConsumerStrategy = proto.String("Pinned") })
+	p.group(stream, func(m *pb.CreatePersistentSubscription) { m.NamedConsumerStrategy = new("Pinned") })
 	a, b := p.connect(stream, 9), q.connect(stream, 9)
 	link := func(to string) messages.NewEvent {
 		return messages.NewEvent{ID: uuid.New(), Type: "$>", Data: []byte("0@" + to)}
@@ -581,7 +581,7 @@ func TestGroupLinks(t *testing.T) {
 		return messages.NewEvent{ID: uuid.New(), Type: "$>", Data: []byte(data)}
 	}
 	p.appendEvents(stream, -1, link("1@"+target), link("7@"+target), link("0@"+target))
-	p.group(stream, func(m *pb.CreatePersistentSubscription) { m.ResolveLinkTos = proto.Bool(true) })
+	p.group(stream, func(m *pb.CreatePersistentSubscription) { m.ResolveLinkTos = new(true) })
 	c := p.connect(stream, 9)
 	got := c.messages(0, 1, 2)
 	require.Equal(t, []string{"1@" + target, "nothing", "0@" + target}, []string{got[0].subject, got[1].subject, got[2].subject})

@@ -192,7 +192,8 @@ func TestListenerParks(t *testing.T) {
 	require.NoError(t, err)
 	require.Equal(t, 2, n)
 	require.Equal(t, []int64{1, 3}, handled)
-	for range listener.Failures(ctx, client, parked) {
+	for _, err := range listener.Failures(ctx, client, parked) {
+		require.NoError(t, err)
 		require.Fail(t, "no failures may be left after a replay")
 	}
 }

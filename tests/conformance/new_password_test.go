@@ -109,7 +109,9 @@ func TestClientContinuesWithANewPassword(t *testing.T) {
 			srv.Cut()
 			write("after the loss")
 			stop()
-			<-ended
+			if err := <-ended; err != nil {
+				require.ErrorIs(t, err, context.Canceled)
+			}
 		})
 	}
 }

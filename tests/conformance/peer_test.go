@@ -130,7 +130,7 @@ func dialPeer(tb testing.TB, srv dialer) *peer {
 
 func (p *peer) identify(version int32) {
 	p.t.Helper()
-	a := p.call(messages.Of(messages.IdentifyClient, &pb.IdentifyClient{Version: &version, ConnectionName: proto.String("conformance")}))
+	a := p.call(messages.Of(messages.IdentifyClient, &pb.IdentifyClient{Version: &version, ConnectionName: new("conformance")}))
 	unknown := a.command == messages.BadRequest && string(a.body) == "Could not unwrap network package for command 245.\n"
 	require.True(p.t, unknown || a.command == messages.ClientIdentified, "%s", a)
 }
@@ -354,7 +354,7 @@ func (p *peer) delete(stream string, expected int64, hard bool) *pb.DeleteStream
 
 func deleteOf(stream string, expected int64, hard bool) messages.Request {
 	return messages.Of(messages.DeleteStream, &pb.DeleteStream{
-		EventStreamId: &stream, ExpectedVersion: &expected, RequireLeader: proto.Bool(true), HardDelete: &hard,
+		EventStreamId: &stream, ExpectedVersion: &expected, RequireLeader: new(true), HardDelete: &hard,
 	})
 }
 
@@ -372,12 +372,12 @@ func (p *peer) subscribeBy(r messages.Request, credentials ...string) (messages.
 }
 
 func subscribeTo(stream string) messages.Request {
-	return messages.Of(messages.SubscribeToStream, &pb.SubscribeToStream{EventStreamId: &stream, ResolveLinkTos: proto.Bool(false)})
+	return messages.Of(messages.SubscribeToStream, &pb.SubscribeToStream{EventStreamId: &stream, ResolveLinkTos: new(false)})
 }
 
 // resolving returns the request of subscribeTo with links resolved.
 func resolving(stream string) messages.Request {
-	return messages.Of(messages.SubscribeToStream, &pb.SubscribeToStream{EventStreamId: &stream, ResolveLinkTos: proto.Bool(true)})
+	return messages.Of(messages.SubscribeToStream, &pb.SubscribeToStream{EventStreamId: &stream, ResolveLinkTos: new(true)})
 }
 
 // event returns the next event of a subscription.

@@ -9,7 +9,6 @@ import (
 
 	"github.com/google/uuid"
 	"github.com/stretchr/testify/require"
-	"google.golang.org/protobuf/proto"
 
 	"github.com/goeventstore/eventstore/messages"
 	"github.com/goeventstore/eventstore/messages/pb"
@@ -17,12 +16,12 @@ import (
 
 func startOf(stream string, expected int64) messages.Request {
 	return messages.Of(messages.TransactionStart, &pb.TransactionStart{
-		EventStreamId: &stream, ExpectedVersion: &expected, RequireLeader: proto.Bool(true),
+		EventStreamId: &stream, ExpectedVersion: &expected, RequireLeader: new(true),
 	})
 }
 
 func writeTo(transaction int64, events ...messages.NewEvent) messages.Request {
-	m := &pb.TransactionWrite{TransactionId: &transaction, RequireLeader: proto.Bool(true)}
+	m := &pb.TransactionWrite{TransactionId: &transaction, RequireLeader: new(true)}
 	for i := range events {
 		e := &events[i]
 		m.Events = append(m.Events, &pb.NewEvent{
@@ -34,7 +33,7 @@ func writeTo(transaction int64, events ...messages.NewEvent) messages.Request {
 }
 
 func commitOf(transaction int64) messages.Request {
-	return messages.Of(messages.TransactionCommit, &pb.TransactionCommit{TransactionId: &transaction, RequireLeader: proto.Bool(true)})
+	return messages.Of(messages.TransactionCommit, &pb.TransactionCommit{TransactionId: &transaction, RequireLeader: new(true)})
 }
 
 // start starts a transaction, requires success, and returns the id.

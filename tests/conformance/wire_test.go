@@ -315,7 +315,7 @@ func TestIdentify(t *testing.T) {
 	require.Equal(t, messages.ClientIdentified, p.call(messages.Raw(messages.IdentifyClient, nil)).command)
 	require.Equal(t, old, last(p))
 	require.Equal(t, messages.ClientIdentified, p.call(messages.Of(messages.IdentifyClient, &pb.IdentifyClient{
-		Version: proto.Int32(1), ConnectionName: proto.String(strings.Repeat("n", 3000)),
+		Version: proto.Int32(1), ConnectionName: new(strings.Repeat("n", 3000)),
 	})).command)
 	require.Equal(t, messages.DeletedNumber, last(p))
 }

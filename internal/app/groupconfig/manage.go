@@ -4,8 +4,6 @@ import (
 	"context"
 	"fmt"
 
-	"google.golang.org/protobuf/proto"
-
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/protocol/tcpext"
 	"github.com/goeventstore/eventstore/messages"
@@ -23,7 +21,7 @@ func Change(command messages.Command, s *Settings, from eventstore.Checkpoint, w
 		start++
 	}
 
-	n := func(n int) *int32 { return proto.Int32(int32(n)) } // #nosec G115 -- callers must keep settings within int32
+	n := func(n int) *int32 { return new(int32(n)) } // #nosec G115 -- callers must keep settings within int32
 	// The requests to create and to update a subscription have the same fields, so this type serves for both.
 	m := &pb.CreatePersistentSubscription{
 		SubscriptionGroupName:      &s.Name,
@@ -36,7 +34,7 @@ func Change(command messages.Command, s *Settings, from eventstore.Checkpoint, w
 		ReadBatchSize:              n(s.ReadBatch),
 		BufferSize:                 n(s.Buffer),
 		MaxRetryCount:              n(s.MaxRetries),
-		PreferRoundRobin:           proto.Bool(s.Strategy == "RoundRobin"), // for servers without named strategies
+		PreferRoundRobin:           new(s.Strategy == "RoundRobin"), // for servers without named strategies
 		CheckpointAfterTime:        n(int(s.CheckpointAfter)),
 		CheckpointMaxCount:         n(s.CheckpointMax),
 		CheckpointMinCount:         n(s.CheckpointMin),

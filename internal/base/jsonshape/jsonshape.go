@@ -105,8 +105,7 @@ func (s shape) addFields(t reflect.Type, path string, addressable bool, names ma
 	s.open[t] = true
 	defer delete(s.open, t)
 
-	for i := range t.NumField() {
-		f := t.Field(i)
+	for f := range t.Fields() {
 		tag := f.Tag.Get("json")
 		name, _, _ := strings.Cut(tag, ",")
 		embedded := f.Anonymous && f.Type.Kind() == reflect.Struct && name == ""
@@ -161,8 +160,7 @@ func checkEmbedded(t reflect.Type, path string) error {
 	if t.Kind() != reflect.Struct || t.NumField() < 2 {
 		return nil
 	}
-	for i := range t.NumField() {
-		f := t.Field(i)
+	for f := range t.Fields() {
 		if f.Anonymous && marshals(reflect.PointerTo(f.Type)) {
 			return fmt.Errorf("JSON may store only the embedded %v of %s: give the field a name", f.Type, path)
 		}

@@ -45,7 +45,7 @@ func marshals(t reflect.Type) bool { return marshalsJSON(t) || marshalsText(t) }
 func unmarshals(t reflect.Type) bool { return unmarshalsJSON(t) || unmarshalsText(t) }
 
 // takesJSONText reports whether a method exists and takes an encoder or decoder of package jsontext. It compares the
-// package path, because jsontext cannot be imported before Go 1.27.
+// package path, because jsontext cannot be imported with GOEXPERIMENT=nojsonv2.
 func takesJSONText(m reflect.Method, exists bool) bool {
 	if !exists || m.Type.NumIn() == 0 {
 		return false

@@ -11,7 +11,7 @@ import (
 // The table has what Go 1.26 computes and writes.
 func TestChecksumsChangeWithGoOnlyIfTheJSONDoes(t *testing.T) {
 	type embedded struct {
-		A struct{} `json:",embed"` //nolint:staticcheck // an option of Go 1.27
+		A struct{} `json:",embed"`
 	}
 	type symbol struct {
 		A int `json:"€"`

@@ -1,13 +1,16 @@
 // Package nameid derives the ID of an event from a name, so that a repeated write is recognized.
 package nameid
 
-import "github.com/google/uuid"
+import (
+	"crypto/fips140"
 
-// New returns the UUID of version 5 for a name. It also works with GODEBUG=fips140=only, where uuid.NewSHA1 panics, if
-// the program was built with Go 1.26 or later.
+	"github.com/google/uuid"
+)
+
+// New returns the UUID of version 5 for a name. It also works with GODEBUG=fips140=only, where uuid.NewSHA1 panics.
 //
 // SHA-1 protects nothing here, and these IDs are stored, so they cannot change to another hash.
 func New(space uuid.UUID, name []byte) (id uuid.UUID) {
-	allowSHA1(func() { id = uuid.NewSHA1(space, name) })
+	fips140.WithoutEnforcement(func() { id = uuid.NewSHA1(space, name) })
 	return id
 }

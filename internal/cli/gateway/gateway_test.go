@@ -341,7 +341,7 @@ func TestDeletesKeepTheirOrderAmongAppends(t *testing.T) {
 		for version := range int64(5) { // each request fails unless it follows the one before
 			m := appendOf("a", 1)
 			m.Expected = version - 1
-			remove := &pb.DeleteStream{EventStreamId: proto.String("a"), ExpectedVersion: &version, RequireLeader: proto.Bool(true)}
+			remove := &pb.DeleteStream{EventStreamId: new("a"), ExpectedVersion: &version, RequireLeader: new(true)}
 			for _, r := range []messages.Request{m, messages.Of(messages.DeleteStream, remove)} {
 				ids = append(ids, messages.ID{byte(len(ids) + 1)})
 				frames = append(frames, c.frame(ids[len(ids)-1], r)...)

@@ -264,7 +264,7 @@ func appendOf(stream string, size int) *messages.Append {
 }
 
 func subscriptionTo(stream string) messages.Request {
-	return messages.Of(messages.SubscribeToStream, &pb.SubscribeToStream{EventStreamId: &stream, ResolveLinkTos: proto.Bool(false)})
+	return messages.Of(messages.SubscribeToStream, &pb.SubscribeToStream{EventStreamId: &stream, ResolveLinkTos: new(false)})
 }
 
 func (c *client) subscribe(stream string) messages.ID {

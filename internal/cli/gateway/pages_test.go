@@ -252,7 +252,7 @@ func (c *client) all(r allRead, from position) (page *pb.FilteredReadAllEventsCo
 	}
 	c.ask(messages.Of(command, &pb.FilteredReadAllEvents{
 		CommitPosition: &from[0], PreparePosition: &from[1], MaxCount: &r.count, MaxSearchWindow: &r.window,
-		ResolveLinkTos: &r.resolve, RequireLeader: proto.Bool(false), Filter: r.filter,
+		ResolveLinkTos: &r.resolve, RequireLeader: new(false), Filter: r.filter,
 	}), page)
 	start, next = position{page.GetCommitPosition(), page.GetPreparePosition()}, position{page.GetNextCommitPosition(), page.GetNextPreparePosition()}
 	page.CommitPosition, page.PreparePosition, page.NextCommitPosition, page.NextPreparePosition = nil, nil, nil, nil

@@ -170,9 +170,9 @@ func TestASubscriptionThatMissesTheTombstoneEndsWithAnError(t *testing.T) {
 }
 
 func groupOn(stream string) *pb.CreatePersistentSubscription {
-	no, ten := proto.Bool(false), proto.Int32(10)
+	no, ten := new(false), proto.Int32(10)
 	return &pb.CreatePersistentSubscription{
-		SubscriptionGroupName: proto.String("g"), EventStreamId: &stream, ResolveLinkTos: no, StartFrom: proto.Int64(0),
+		SubscriptionGroupName: new("g"), EventStreamId: &stream, ResolveLinkTos: no, StartFrom: proto.Int64(0),
 		MessageTimeoutMilliseconds: proto.Int32(1000), RecordStatistics: no, LiveBufferSize: ten, ReadBatchSize: ten, BufferSize: proto.Int32(20),
 		MaxRetryCount: ten, PreferRoundRobin: no, CheckpointAfterTime: ten, CheckpointMaxCount: ten, CheckpointMinCount: ten, SubscriberMaxCount: ten,
 	}
@@ -185,7 +185,7 @@ func TestOnlyARepeatedDeliveryHasARetryCount(t *testing.T) {
 		c := w.dial(admin)
 		c.expect(c.send(messages.Of(messages.CreatePersistentSubscription, groupOn("a"))), messages.CreatePersistentSubscriptionCompleted, nil)
 		id := c.send(messages.Of(messages.ConnectToPersistentSubscription, &pb.ConnectToPersistentSubscription{
-			SubscriptionId: proto.String("g"), EventStreamId: proto.String("a"), AllowedInFlightMessages: proto.Int32(1),
+			SubscriptionId: new("g"), EventStreamId: new("a"), AllowedInFlightMessages: proto.Int32(1),
 		}))
 		c.expect(id, messages.PersistentSubscriptionConfirmation, nil)
 		for _, want := range []*int32{nil, proto.Int32(1)} {
@@ -203,7 +203,7 @@ func TestAGroupOnAllIsRejectedAsOverTCP(t *testing.T) {
 		for _, r := range []messages.Request{
 			messages.Of(messages.CreatePersistentSubscription, groupOn("$all")),
 			messages.Of(messages.UpdatePersistentSubscription, groupOn("$all")),
-			messages.Of(messages.DeletePersistentSubscription, &pb.DeletePersistentSubscription{SubscriptionGroupName: proto.String("g"), EventStreamId: proto.String("$all")}),
+			messages.Of(messages.DeletePersistentSubscription, &pb.DeletePersistentSubscription{SubscriptionGroupName: new("g"), EventStreamId: new("$all")}),
 		} {
 			want, got := new(pb.CreatePersistentSubscriptionCompleted), new(pb.CreatePersistentSubscriptionCompleted)
 			c.tcp().ask(r, want)

@@ -41,7 +41,7 @@ func (r *request) joinGroup(ctx context.Context) error {
 
 		confirmation := &pb.PersistentSubscriptionConfirmation{
 			LastCommitPosition: proto.Int64(-1),
-			SubscriptionId:     proto.String(stream + "::" + group),
+			SubscriptionId:     new(stream + "::" + group),
 		}
 		if isAll {
 			end, _ := r.endOf(ctx, f)

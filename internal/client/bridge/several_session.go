@@ -122,7 +122,7 @@ func encodeSession(m *rpcpb.SeveralRequest) (body []byte, err error) {
 			return nil, lacks("checks of streams that get no events, such as %.200q, on servers before 26.0.3; "+
 				"upgrade the server, or give that stream an event too", stream)
 		}
-		p.Expected = proto.Int64(check.GetStream().GetState())
+		p.Expected = new(check.GetStream().GetState())
 	}
 
 	for _, p := range parts {

@@ -4,8 +4,6 @@ import (
 	"errors"
 	"math"
 
-	"google.golang.org/protobuf/proto"
-
 	"github.com/goeventstore/eventstore/conn"
 	"github.com/goeventstore/eventstore/internal/client/transport"
 	"github.com/goeventstore/eventstore/internal/protocol/tcpext"
@@ -95,8 +93,8 @@ func (q *request) encode(query *Query) messages.Request {
 		PreparePosition: &q.all.Prepare,
 		MaxCount:        q.size,
 		MaxSearchWindow: q.size,
-		ResolveLinkTos:  proto.Bool(resolves),
-		RequireLeader:   proto.Bool(query.RequireLeader),
+		ResolveLinkTos:  new(resolves),
+		RequireLeader:   new(query.RequireLeader),
 		Filter:          at.Filter,
 	})
 }

@@ -83,7 +83,7 @@ func recordOf(stream string, e *messages.NewEvent) (*rpcpb.SeveralRecord, error)
 	if err != nil {
 		return nil, fmt.Errorf("the server would alter the metadata: %w", err)
 	}
-	id := proto.String(e.ID.String())
+	id := new(e.ID.String())
 	return &rpcpb.SeveralRecord{Id: id, Stream: stream, Schema: schema, Data: e.Data, Properties: properties}, nil
 }
 

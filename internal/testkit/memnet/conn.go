@@ -131,8 +131,7 @@ func (c *Conn) SetWriteDeadline(t time.Time) error {
 
 // opError returns err in the form that package net uses for a socket.
 func (c *Conn) opError(op string, err error) error {
-	var errno syscall.Errno
-	if errors.As(err, &errno) {
+	if errno, ok := errors.AsType[syscall.Errno](err); ok {
 		err = os.NewSyscallError(op, errno)
 	}
 	return &net.OpError{Op: op, Net: "tcp", Source: c.local, Addr: c.remote, Err: err}

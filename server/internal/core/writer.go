@@ -3,6 +3,7 @@ package core
 import (
 	"context"
 	"log/slog"
+	"slices"
 	"sync"
 	"time"
 
@@ -446,7 +447,7 @@ func (a *arena) encode(e *messages.EventRecord) []byte {
 	size := encodedOverhead + len(e.Stream) + len(e.Type) + len(e.Data) + len(e.Metadata)
 	if size > arenaBlock/4 {
 		b := e.AppendTo(make([]byte, 0, size))
-		return b[:len(b):len(b)]
+		return slices.Clip(b)
 	}
 
 	if size > len(a.free) {
@@ -454,5 +455,5 @@ func (a *arena) encode(e *messages.EventRecord) []byte {
 	}
 	b := e.AppendTo(a.free[:0:size])
 	a.free = a.free[len(b):]
-	return b[:len(b):len(b)]
+	return slices.Clip(b)
 }

@@ -27,7 +27,7 @@ func mustMarshal(tb testing.TB, m proto.Message) []byte {
 // the test compares what it has encoded again.
 func FuzzSeveralRequests(f *testing.F) {
 	record := &rpcpb.SeveralRecord{
-		Id: proto.String("x"), Stream: "s", Data: []byte{1}, Schema: &rpcpb.SeveralRecord_Schema{Format: 1, Name: "t"},
+		Id: new("x"), Stream: "s", Data: []byte{1}, Schema: &rpcpb.SeveralRecord_Schema{Format: 1, Name: "t"},
 		Properties: []*rpcpb.Property{{Key: "k", Value: &rpcpb.Value{Kind: &rpcpb.Value_Flag{}}}},
 	}
 	f.Add(mustMarshal(f, record))

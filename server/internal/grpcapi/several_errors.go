@@ -78,7 +78,7 @@ func severalNotStored(why string) error {
 func severalDenied(u *access.User, verb, stream string) error {
 	detail := &rpcpb.DeniedOperation{Operation: "streams:" + verb + ":" + shortened(stream)}
 	if u != nil {
-		detail.Login = proto.String(shortened(u.Login))
+		detail.Login = new(shortened(u.Login))
 	}
 	s := statusWithReason(rpc.PermissionDenied, serverDomain, "ACCESS_DENIED", "Access denied. Insufficient permissions to perform "+detail.GetOperation())
 	return withDetail(s, "kurrent.rpc.AccessDeniedErrorDetails", detail)

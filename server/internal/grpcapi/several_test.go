@@ -29,7 +29,7 @@ func recordsFor(streams ...string) *rpcpb.SeveralRequest {
 	m := new(rpcpb.SeveralRequest)
 	for _, stream := range streams {
 		m.Records = append(m.Records, &rpcpb.SeveralRecord{
-			Id: proto.String(uuid.NewString()), Stream: stream, Data: []byte("{}"),
+			Id: new(uuid.NewString()), Stream: stream, Data: []byte("{}"),
 			Schema: &rpcpb.SeveralRecord_Schema{Format: rpcpb.SeveralRecord_Json, Name: "t"},
 		})
 	}

@@ -84,7 +84,7 @@ func eventsOfEachKind() *typed.Registry[any] {
 		Dash     bool    `json:"-,"` //nolint:staticcheck // its key is a dash
 		Dotted   string  `json:"a.b c"`
 		Euro     int     `json:"€"`
-		Moved    inCents `json:",embed"` //nolint:staticcheck // an option of Go 1.27
+		Moved    inCents `json:",embed"`
 		Größe    int
 		İsim     string
 		URL, Url string

@@ -34,7 +34,7 @@ func TestAWaitingListenerNamesTheOwner(t *testing.T) {
 	go func() { ended <- l.Run(running) }()
 	require.EventuallyWithT(t, func(t *assert.CollectT) { require.Contains(t, l.Status().Next, "the other instance") }, 30*time.Second, time.Millisecond)
 	end()
-	<-ended
+	require.NoError(t, <-ended)
 	require.NoError(t, lease.Release(ctx))
 }
 

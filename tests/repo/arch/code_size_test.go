@@ -75,7 +75,7 @@ func archiveSizes(t *testing.T, library, source string, aggregates int) (creator
 	sums, err := os.ReadFile(filepath.Join(repository, "go.sum"))
 	require.NoError(t, err)
 	files := map[string]string{
-		"go.mod":    fmt.Sprintf("module app\ngo 1.25.0\nrequire %s v0.0.0\nreplace %[1]s => %q\n", module, repository),
+		"go.mod":    fmt.Sprintf("module app\ngo 1.27.0\nrequire %s v0.0.0\nreplace %[1]s => %q\n", module, repository),
 		"go.sum":    string(sums),
 		"domain.go": fmt.Sprintf("package app\nimport %q\nimport %q\n", module+"/typed", module+"/"+library),
 		"web/a.go":  "package web\nimport \"app\"\n",

@@ -82,8 +82,8 @@ func TestEachSystemGetsItsPackages(t *testing.T) {
 	for _, c := range []struct{ system, os, cpu, program, tag string }{
 		{"linux/amd64", "linux", "x64", "eventstore", "manylinux_2_17_x86_64"},
 		{"linux/arm64", "linux", "arm64", "eventstore", "musllinux_1_1_aarch64"},
-		{"darwin/amd64", "darwin", "x64", "eventstore", "macosx_12_0_x86_64"},
-		{"darwin/arm64", "darwin", "arm64", "eventstore", "macosx_12_0_arm64"},
+		{"darwin/amd64", "darwin", "x64", "eventstore", "macosx_13_0_x86_64"},
+		{"darwin/arm64", "darwin", "arm64", "eventstore", "macosx_13_0_arm64"},
 		{"windows/amd64", "win32", "x64", "eventstore.exe", "win_amd64"},
 		{"windows/arm64", "win32", "arm64", "eventstore.exe", "win_arm64"},
 	} {

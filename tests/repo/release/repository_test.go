@@ -68,7 +68,7 @@ func smallModules(version string) files {
 	all := files{"CHANGELOG.md": unreleased + "\n"}
 	for dir, replacements := range map[string][]string{".": nil, "plugin/otel": {"../.."}, "chief": {"../", "../plugin/otel"}, "bench": {"../"}} {
 		goMod, source := path.Join(dir, "go.mod"), path.Join(dir, "doc.go")
-		all[goMod] = fmt.Sprintf("module %s\n\ngo 1.25.0\n", path.Join(rootModule, dir))
+		all[goMod] = fmt.Sprintf("module %s\n\ngo 1.27.0\n", path.Join(rootModule, dir))
 		all[source] = "package p\n"
 		for _, replacement := range replacements {
 			required := path.Join(rootModule, dir, replacement)

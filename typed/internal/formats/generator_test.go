@@ -153,8 +153,7 @@ func (g generator) editObject(t reflect.Type) reflect.Type {
 }
 
 func fieldsOf(t reflect.Type) (fields []reflect.StructField) {
-	for i := range t.NumField() {
-		f := t.Field(i)
+	for f := range t.Fields() {
 		fields = append(fields, reflect.StructField{Name: f.Name, Type: f.Type, Tag: f.Tag, Anonymous: f.Anonymous})
 	}
 	return fields

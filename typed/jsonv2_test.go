@@ -1,4 +1,4 @@
-//go:build go1.27 && goexperiment.jsonv2
+//go:build goexperiment.jsonv2
 
 package typed_test
 
@@ -99,7 +99,8 @@ func TestNewMethodsAndTagsLoseNothing(t *testing.T) {
 // opaque is stored only through the new methods of its pointer.
 type opaque struct{ n int }
 
-func (o *opaque) MarshalJSONTo(out *jsontext.Encoder) error    { return json.MarshalEncode(out, o.n) }
+func (o *opaque) MarshalJSONTo(out *jsontext.Encoder) error { return json.MarshalEncode(out, o.n) }
+
 func (o *opaque) UnmarshalJSONFrom(in *jsontext.Decoder) error { return json.UnmarshalDecode(in, &o.n) }
 
 func TestTypesWithNewMethodsAreStored(t *testing.T) {
