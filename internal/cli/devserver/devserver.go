@@ -36,7 +36,7 @@ func Configure(cfg *server.Config, useTLS bool) {
 }
 
 // hostWithTLS is the host name that a server with TLS advertises in its connection string and gossip. We avoid an IP
-// address, because the official Node.js client cannot use one with TLS from Node 25 on.
+// address, because the official Node.js client cannot use one with TLS.
 const hostWithTLS = "localhost"
 
 // Config holds the flags of eventstore dev.

@@ -12,11 +12,10 @@ import (
 //
 //   - the fields and methods of a type, because it may be an alias of an internal one
 //   - the tags of fields, which define JSON keys and protobuf field numbers
-//   - the constraints of generic functions
 //   - the arguments of another package's generic type, such as the events in an iter.Seq2
 func expose(pkg *types.Package) {
 	declare := func(name string, t types.Type) {
-		for i, argument := range arguments(t) {
+		for i, argument := range arguments(instantiated(t)) {
 			pkg.Scope().Insert(types.NewVar(token.NoPos, pkg, fmt.Sprintf("%s, type argument %d", name, i+1), argument))
 		}
 	}
@@ -26,12 +25,13 @@ func expose(pkg *types.Package) {
 	}
 	for _, name := range pkg.Scope().Names() {
 		object := pkg.Scope().Lookup(name)
-		declare(name, object.Type())
+		t := instantiated(object.Type())
+		declare(name, t)
 		if _, isType := object.(*types.TypeName); !isType {
 			continue
 		}
-		declare(name+", definition", object.Type().Underlying())
-		receiver := object.Type()
+		declare(name+", definition", t.Underlying())
+		receiver := t
 		if !types.IsInterface(receiver) {
 			receiver = types.NewPointer(receiver)
 		}
@@ -40,7 +40,7 @@ func expose(pkg *types.Package) {
 				declareMember(name+"."+method.Obj().Name(), method.Type())
 			}
 		}
-		fields, isStruct := object.Type().Underlying().(*types.Struct)
+		fields, isStruct := t.Underlying().(*types.Struct)
 		for i := 0; isStruct && i < fields.NumFields(); i++ {
 			if !fields.Field(i).Exported() {
 				continue
@@ -54,7 +54,27 @@ func expose(pkg *types.Package) {
 	}
 }
 
-// arguments returns the type arguments and the constraints that occur in a type.
+// instantiated replaces the parameters of a generic type or function with [0]bool, [1]bool and so on, because apidiff
+// cannot compare a parameter outside its declaration.
+func instantiated(t types.Type) types.Type {
+	generic, canBeGeneric := t.(interface{ TypeParams() *types.TypeParamList })
+	instance, canBeInstance := t.(interface{ TypeArgs() *types.TypeList })
+	if !canBeGeneric || generic.TypeParams().Len() == 0 {
+		return t
+	}
+	if canBeInstance && instance.TypeArgs().Len() > 0 {
+		return t
+	}
+
+	var placeholders []types.Type
+	for i := range generic.TypeParams().Len() {
+		placeholders = append(placeholders, types.NewArray(types.Typ[types.Bool], int64(i)))
+	}
+	t, _ = types.Instantiate(nil, t, placeholders, false) // only the validation can fail
+	return t
+}
+
+// arguments returns the type arguments that occur in a type.
 func arguments(t types.Type) (found []types.Type) {
 	var parts []types.Type
 	switch t := types.Unalias(t).(type) {
@@ -64,9 +84,6 @@ func arguments(t types.Type) (found []types.Type) {
 	case interface{ Elem() types.Type }:
 		parts = append(parts, t.Elem())
 	case *types.Signature:
-		for parameter := range t.TypeParams().TypeParams() {
-			found = append(found, parameter.Constraint())
-		}
 		parts = append(parts, t.Params(), t.Results())
 	case *types.Tuple:
 		for v := range t.Variables() {

@@ -7,6 +7,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"strings"
 	"testing"
 	"time"
 
@@ -34,7 +35,8 @@ func TestTheFirstProgramsOfNode(t *testing.T) {
 		firstPrograms(t, eventstoretest.Run(t, eventstoretest.ForceEmbedded(), eventstoretest.NoAuth()).GRPCURL())
 	})
 	t.Run("with TLS", func(t *testing.T) {
-		firstPrograms(t, eventstoretest.Run(t, eventstoretest.WithServer(server.Config{Dialect: server.Dialect261()})).GRPCURL())
+		target := eventstoretest.Run(t, eventstoretest.WithServer(server.Config{Dialect: server.Dialect261()})).GRPCURL()
+		firstPrograms(t, strings.Replace(target, "127.0.0.1", "localhost", 1)) // Node.js refuses TLS to an IP address
 	})
 }
 
