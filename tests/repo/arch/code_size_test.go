@@ -51,7 +51,7 @@ func TestAnAggregateAddsLittleCode(t *testing.T) {
 		// The limits are in MB.
 		createFurther, importFurther, importFirst float64
 	}{
-		"view":         {"eventsrc", viewSource, 1.2, 0.6, 2.4},
+		"view":         {"eventsrc", viewSource, 1.2, 0.6, 1},
 		"store":        {"atomicstore", storeSource, 0.8, 0.4, 1},
 		"folded store": {"atomicstore", foldedSource, 0.8, 0.4, 1},
 	} {
