@@ -92,7 +92,7 @@ var operations = map[string]func(context.Context, *es.Client) error{
 	"join": func(ctx context.Context, c *es.Client) error {
 		s, err := persistent.Join(ctx, c, persistent.Config{Stream: "a", Group: "g"})
 		if err == nil {
-			err = s.Close()
+			err = s.Close() //nolint:contextcheck // Close takes no context
 		}
 		return err
 	},

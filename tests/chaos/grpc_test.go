@@ -112,7 +112,7 @@ var consuming = scenario{
 		t.Helper()
 		consumer, err := persistent.Join(ctx, c, persistent.Config{Stream: stream, Group: "g"})
 		require.NoError(t, err)
-		defer func() { _ = consumer.Close() }() // a fault may hit the last acks
+		defer func() { _ = consumer.Close() }() //nolint:contextcheck // a fault may hit the last acks
 		working, done := context.WithCancel(ctx)
 		defer done()
 		got := map[int64]bool{}

@@ -45,7 +45,7 @@ var openers = map[string]func(ctx context.Context, c *eventstore.Client) error{
 		g, err := persistent.Join(ctx, c, persistent.Config{Stream: "s", Group: "g"})
 		if err == nil {
 			_, err = g.Recv(ctx)
-			_ = g.Close()
+			_ = g.Close() //nolint:contextcheck // Close takes no context
 		}
 		return err
 	},

@@ -172,7 +172,7 @@ func suffering(t trouble, then ...func(*process)) actionFunc {
 func anywhere(do actionFunc) actionFunc {
 	return func(ctx context.Context, p *process, n int) error {
 		if n%5 == 0 {
-			p = p.newProcess("job", n) //nolint:contextcheck // a process has its own context
+			p = p.newProcess("job", n) // a process has its own context
 			defer p.kill()
 		}
 		return do(ctx, p, n)
