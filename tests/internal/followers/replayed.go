@@ -23,7 +23,10 @@ func thatReplays(r *Run) Follower {
 // replay replays the skipped events several times.
 func (l *Life) replay(ctx context.Context, lis patcher) {
 	for pause.For(ctx, time.Duration(l.Draw(6000))*time.Millisecond/l.speedup) == nil {
-		if _, err := lis.ReplayFailed(ctx); err != nil && ctx.Err() == nil && !errors.Is(err, errInjected) {
+		_, err := lis.ReplayFailed(ctx)
+		// A restart of the server can outlast the time for the last save. The next replay then has to finish the work.
+		isExpected := errors.Is(err, errInjected) || errors.Is(err, context.DeadlineExceeded)
+		if err != nil && ctx.Err() == nil && !isExpected {
 			l.problem("%s: %v", l.name, err)
 			return
 		}
