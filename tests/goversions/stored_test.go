@@ -155,7 +155,8 @@ func start(t *testing.T, folder string) *application {
 	t.Cleanup(func() { require.NoError(t, a.folded.Close()) })
 	for name, every := range map[string]int{"snapshot": 1, "epoch": 100} {
 		a.views[name] = eventsrc.NewView(eventsrc.NewStream(eventsrc.On(client), "with_"+name, events), eventsrc.ViewConfig[any, []content]{
-			Name: name, Evolve: a.apply, Snapshots: eventsrc.SnapshotsOn(client), SnapshotEvery: every, SnapshotTimeout: time.Minute,
+			Version: 1, // so that another build uses the snapshots
+			Name:    name, Evolve: a.apply, Snapshots: eventsrc.SnapshotsOn(client), SnapshotEvery: every, SnapshotTimeout: time.Minute,
 		})
 	}
 	return a
@@ -179,6 +180,8 @@ func (a *application) requireValues(t *testing.T) {
 	state, err := a.folded.State(t.Context(), "1")
 	require.NoError(t, err)
 	require.Equal(t, want, state)
+
+	a.applied = 0 // the store may have replayed, because the release cannot give it a Version
 	for key, view := range a.views {
 		state, err := view.Get(t.Context(), key)
 		require.NoError(t, err)
