@@ -4,6 +4,7 @@ import (
 	"runtime"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/goeventstore/eventstore"
@@ -23,9 +24,8 @@ func TestAPanicInALargePageReachesTheCaller(t *testing.T) {
 		go func() {
 			defer func() { recovered <- recover() }()
 			for _, err := range typed.EventsOfPage(r, page) {
-				if err == nil {
-					count++
-				}
+				assert.NoError(t, err)
+				count++
 			}
 		}()
 		require.Equal(t, want, <-recovered)
