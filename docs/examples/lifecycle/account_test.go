@@ -61,6 +61,7 @@ var (
 
 type Account struct {
 	Owner    string
+	Email    string
 	Cents    int64
 	IsClosed bool
 	MovedTo  string
@@ -70,6 +71,8 @@ func evolve(a Account, e typed.Event[AccountEvent]) Account {
 	switch e := e.Value.(type) {
 	case Opened:
 		a.Owner = e.Owner
+	case EmailSet:
+		a.Email = e.Email
 	case Deposited:
 		a.Cents += e.Cents
 	case Withdrawn:
