@@ -11,8 +11,9 @@
 // your handlers with [Telemetry.Handler] or [Telemetry.MessageHandler]. [Telemetry.Observe] and
 // [Telemetry.ObserveListener] export the statistics of a client and a listener.
 //
-// docs/how-to/observability.md in the repository has rules for alerts. In names, attributes and the texts of errors, a
-// question mark replaces bytes that are not UTF-8, because OTLP cannot carry them.
+// The file alerts.yml in this module has rules for Prometheus, which docs/how-to/observability.md in the repository
+// explains. In names, attributes and the texts of errors, a question mark replaces bytes that are not UTF-8, because
+// OTLP cannot carry them.
 //
 // # Metrics of a client
 //

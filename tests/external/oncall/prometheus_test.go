@@ -88,14 +88,12 @@ func (p *prometheus) scrape(ctx context.Context) {
 	p.scrapes = append(p.scrapes, values)
 }
 
-// rules returns the file that the manual shows.
+// rules returns the alert rules that the manual tells a user to load, without the comment at their top.
 func rules(t *testing.T) string {
 	t.Helper()
-	page, err := os.ReadFile("../../../docs/how-to/observability.md")
+	file, err := os.ReadFile("../../../plugin/otel/alerts.yml")
 	require.NoError(t, err)
-	block := regexp.MustCompile("(?s)```yaml\n(.*?)```").FindSubmatch(page)
-	require.NotNil(t, block)
-	return string(block[1])
+	return regexp.MustCompile(`(?m)^#.*\n`).ReplaceAllString(string(file), "")
 }
 
 // requireNamesOfRules requires that the replicas export each metric, label and value that a rule names.
