@@ -11,8 +11,8 @@ var (
 	// ErrTooManyConflicts means that the retry limit was reached, because every attempt to append found newer events in
 	// the stream. Nothing was stored. The error also matches [eventstore.ErrWrongExpectedVersion]. See [WithBackoff].
 	ErrTooManyConflicts = engine.ErrTooManyConflicts
-	// ErrTruncated means that a view or [Stream.Follow] needs events that were deleted. See [View.Epoch] and
-	// [ViewConfig.AllowTruncated].
+	// ErrTruncated means that a view or [Stream.Follow] needs events that were deleted. [View.IsDeleted] says whether
+	// the whole aggregate was. See [View.Epoch] and [ViewConfig.AllowTruncated].
 	ErrTruncated = engine.ErrTruncated
 )
 
