@@ -14,8 +14,8 @@ import (
 	"github.com/goeventstore/eventstore/subscription"
 )
 
-// The code of how-to/migrate.md, and tests of what appendix/client-mappings.md says about the older clients. The code with
-// the official client is in tests/official/clients.
+// Tests of what how-to/migrate.md and appendix/client-mappings.md say about other clients. The code with the official
+// client is in tests/official/clients.
 
 func fromTheOfficialClient(ctx context.Context, client *eventstore.Client, commit, prepare uint64, handle func(*eventstore.Event) error) error {
 	sub, err := subscription.Open(ctx, client, subscription.Config{

@@ -32,7 +32,7 @@ const (
 
 var asAdmin = eventstore.WithCredentials("admin", "changeit")
 
-// takeOver is the code of docs/how-to/change-a-read-model.md.
+// takeOver is the code of docs/appendix/adopt.md.
 func takeOver(ctx context.Context, store listener.Store, at eventstore.Checkpoint) error {
 	_, err := store.Load(ctx, "balances")
 	if errors.Is(err, listener.ErrNoCheckpoint) {

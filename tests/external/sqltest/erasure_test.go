@@ -46,7 +46,7 @@ func TestAnErasedKeyIsNotInTheStatisticsOfPostgres(t *testing.T) {
 func TestTheStatementForAnOldTableRemovesItsKeysFromTheStatistics(t *testing.T) {
 	t.Parallel()
 	const statement = `ALTER TABLE person_keys ALTER secret TYPE bytea, ALTER secret SET STATISTICS 0;`
-	requireDocumented(t, statement, "docs/appendix/old-data.md", "typed/sqlkeys/sqlkeys.go")
+	requireDocumented(t, statement, "typed/sqlkeys/sqlkeys.go")
 	db := postgres(t).open(t)
 	mustExec(t, db, `CREATE TABLE "person_keys" (person TEXT NOT NULL PRIMARY KEY, secret BYTEA NOT NULL)`) // as 08dd3ff to 59d9baf9 do
 	store, before := keysOfPeople(t, db, sqlstore.Postgres)
