@@ -35,6 +35,8 @@ func TestAWrapperLosesNothingSilently(t *testing.T) {
 		"a stream has only metadata":            wrapOnlyMetadata,
 		"a stream is truncated":                 wrapTruncated,
 		"a stream has several pages":            wrapPages,
+		"an aggregate is deleted":               wrapDeleted(nil),
+		"an aggregate with an ACL is deleted":   wrapDeleted(&eventstore.ACL{Read: []string{"bank"}}),
 		"MultiAppender":                         wrapMultiAppender,
 		"Rewriter":                              wrapRewriter,
 		"StreamKeys misses a key":               wrapMissingKey(func(k typed.Keys) typed.Keys { return k }),
@@ -164,6 +166,45 @@ func (s wrapTenant) Append(
 	ctx context.Context, stream string, expected eventstore.ExpectedVersion, events []eventstore.EventData,
 ) (eventstore.WriteResult, error) {
 	return s.Storage.Append(ctx, s.prefix+stream, expected, events)
+}
+
+func (s wrapTenant) TruncateBefore(ctx context.Context, stream string, number int64) error {
+	return s.Storage.TruncateBefore(ctx, s.prefix+stream, number)
+}
+
+// wrapDeleted deletes one account and lets another lose its events. The wrapper also renames their streams, and a view
+// without it must tell the two apart as well.
+func wrapDeleted(acl *eventstore.ACL) func(*testing.T, wrapMode) {
+	return func(t *testing.T, m wrapMode) {
+		ctx, client := t.Context(), wrapServer(t)
+		newView := func(storage eventsrc.Storage, category string) *eventsrc.View[int, int] {
+			stream := eventsrc.NewStream(storage, category, typed.NewRegistry[int](typed.JSON[int]("counted")))
+			return eventsrc.NewView(stream, eventsrc.ViewConfig[int, int]{Evolve: func(n int, _ typed.Event[int]) int { return n + 1 }})
+		}
+		bare := newView(eventsrc.On(client), "north_account")
+		accounts := wrapIf(m, bare, newView(wrapTenant{eventsrc.On(client), "north_"}, "account"))
+		count := func(eventsrc.State[int]) ([]int, error) { return []int{1}, nil }
+		for _, key := range []string{"deleted", "lost"} {
+			_, err := client.SetMetadata(ctx, "north_account-"+key, eventstore.Any, eventstore.StreamMetadata{ACL: acl})
+			require.NoError(t, err)
+			_, err = accounts.UpdateState(ctx, key, count)
+			require.NoError(t, err)
+		}
+
+		require.NoError(t, accounts.Delete(ctx, "deleted", count))
+		require.NoError(t, client.TruncateBefore(ctx, "north_account-lost", 1))
+
+		for key, want := range map[string]bool{"deleted": true, "lost": false} {
+			for _, view := range []*eventsrc.View[int, int]{accounts, bare} {
+				isDeleted, err := view.IsDeleted(ctx, key)
+				require.NoError(t, err)
+				require.Equal(t, want, isDeleted, key)
+			}
+			metadata, err := client.Metadata(ctx, "north_account-"+key)
+			require.NoError(t, err)
+			require.Equal(t, acl, metadata.ACL, key)
+		}
+	}
 }
 
 func wrapRenamedMetadata(t *testing.T, m wrapMode) {
