@@ -16,8 +16,8 @@ import (
 // stream, for aggregates, listeners and workers alike. One that you forget still fails with a [*DecodeError].
 //
 // Leave the personal fields of value zero, because nothing could erase them in your code. They are taken from the
-// stored event if it has them encrypted, and are erased with their key. Replace panics if one is set, or if value
-// cannot be encoded.
+// stored event if it has them encrypted, and are erased with their key. Otherwise they stay zero, so append an event
+// that has their values. Replace panics if one is set, or if value cannot be encoded.
 //
 // It changes [Registry.Checksum], so views rebuild their snapshots. Read models that have handled the event do not
 // notice, so to change such an event, append one that corrects it.
