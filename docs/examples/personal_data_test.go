@@ -3,6 +3,7 @@ package examples_test
 import (
 	"context"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -69,21 +70,23 @@ func TestPersonalDataOfTheManual(t *testing.T) {
 }
 
 func TestAnErasureDoesNotReachTheCacheOfAnotherProcessAtOnce(t *testing.T) {
-	ctx := t.Context()
-	client := eventstoretest.Run(t).Client(t)
-	keys := typed.CachedKeys(typed.StreamKeys(client, "person"), time.Minute)
-	events := customerEvents.Personal(keys)
-	_, err := client.Append(ctx, "customer-7", eventstore.NoStream, events.Encode(CustomerRegistered{"7", "Ann", "SE"}))
-	require.NoError(t, err)
-	stored, err := client.LastEvent(ctx, "customer-7")
-	require.NoError(t, err)
-	_, err = events.Decode(stored)
-	require.NoError(t, err)
+	synctest.Test(t, func(t *testing.T) {
+		ctx := t.Context()
+		client := eventstoretest.Run(t, eventstoretest.InMemory()).Client(t)
+		keys := typed.CachedKeys(typed.StreamKeys(client, "person"), 10*time.Second)
+		events := customerEvents.Personal(keys)
+		_, err := client.Append(ctx, "customer-7", eventstore.NoStream, events.Encode(CustomerRegistered{"7", "Ann", "SE"}))
+		require.NoError(t, err)
+		stored, err := client.LastEvent(ctx, "customer-7")
+		require.NoError(t, err)
+		_, err = events.Decode(stored)
+		require.NoError(t, err)
 
-	require.NoError(t, typed.StreamKeys(client, "person").Erase(ctx, "7"))
-	e, err := events.Decode(stored)
-	require.NoError(t, err)
-	require.False(t, e.Erased)
+		require.NoError(t, typed.StreamKeys(client, "person").Erase(ctx, "7"))
+		e, err := events.Decode(stored)
+		require.NoError(t, err)
+		require.False(t, e.Erased)
+	})
 }
 
 // erasingKeys erases each key as soon as a reader has found it.
