@@ -2,10 +2,13 @@ package typed_test
 
 import (
 	"context"
+	"encoding/hex"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/google/uuid"
 	"github.com/stretchr/testify/require"
 
 	"github.com/goeventstore/eventstore"
@@ -54,6 +57,44 @@ func TestEraseTellsReadModelsOnceNoCacheHasTheKey(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestEraseFindsAUUIDInEachSpelling(t *testing.T) {
+	id := uuid.MustParse("abcdef00-0000-4000-8000-000000000007")
+	for _, spelling := range []string{strings.ToUpper(id.String()), id.URN(), "{" + id.String() + "}", hex.EncodeToString(id[:])} {
+		synctest.Test(t, func(t *testing.T) {
+			client, keys := eventstoretest.Run(t, eventstoretest.InMemory()).Client(t), typed.MemoryKeys()
+			people := []string{id.String(), spelling} // a field of the type uuid.UUID, and a string
+			for _, person := range people {
+				_, err := keys.Key(t.Context(), person)
+				require.NoError(t, err)
+			}
+			events, start := paymentEvents.Personal(typed.CachedKeys(keys, time.Minute)), time.Now()
+
+			require.NoError(t, events.Erase(t.Context(), spelling, client, "erasure-7", payerForgotten{spelling}))
+
+			require.WithinDuration(t, start.Add(time.Minute), time.Now(), time.Second)
+			for _, person := range people {
+				_, hasKey, err := keys.Find(t.Context(), person)
+				require.NoError(t, err)
+				require.False(t, hasKey, "%s after erasing %s", person, spelling)
+			}
+		})
+	}
+}
+
+func TestEraseLeavesTheKeyOfAUUIDThatIsOnlyPartOfTheID(t *testing.T) {
+	client, keys, other := eventstoretest.Run(t).Client(t), typed.MemoryKeys(), uuid.NewString()
+	_, err := keys.Key(t.Context(), other)
+	require.NoError(t, err)
+
+	for _, person := range []string{"north/" + other, "a" + other + "1"} { // uuid.Parse accepts the second
+		require.NoError(t, paymentEvents.Personal(keys).Erase(t.Context(), person, client, "erasure-7", payerForgotten{person}))
+	}
+
+	_, hasKey, err := keys.Find(t.Context(), other)
+	require.NoError(t, err)
+	require.True(t, hasKey)
 }
 
 func TestTheStoredFormOfAnErasure(t *testing.T) {
