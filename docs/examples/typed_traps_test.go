@@ -13,7 +13,7 @@ import (
 	"github.com/goeventstore/eventstore/typed"
 )
 
-// The code of the comment of typed.Encoded, and of how-to/personal-data.md on upcasters.
+// The code of the comment of typed.Encoded, and a test of what how-to/personal-data.md says about upcasters.
 
 func TestOnlyEncodedWritesTheKeysOfProtojson(t *testing.T) {
 	type OrderPlaced = pb.DeleteStream // any message with a field name of several words
