@@ -66,7 +66,7 @@ func TestTheStoredFormOfAListenersFilter(t *testing.T) {
 	}
 }
 
-// 9619d14e stops with such a checkpoint, although it has passed the later events.
+// Earlier releases saved no progress over the events that Where had excluded, even when they stopped.
 func TestACheckpointWhoseIDNamesNoFilterPassesEarlierRemovals(t *testing.T) {
 	bubble(t, func(t *testing.T, _ *eventstoretest.Server, c *eventstore.Client) {
 		appendTo(t, c, "s", "alarm", "reading", "reading", "alarm")

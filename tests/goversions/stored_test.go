@@ -75,12 +75,12 @@ func TestStoredDataOpens(t *testing.T) {
 	case *storeIn != "":
 		store(t, *storeIn)
 	case *openIn != "":
-		open(t, *openIn)
+		open(t, *openIn, 0)
 	default:
 		testenv.FullLaneOnly(t) // it builds the CLI
 		folder := t.TempDir()
 		store(t, folder)
-		open(t, folder)
+		open(t, folder, 0)
 	}
 }
 
@@ -111,18 +111,25 @@ func store(t *testing.T, folder string) {
 	require.NoError(t, a.server.Close())
 }
 
-func open(t *testing.T, folder string) {
+// open checks what store has written. replayed is the number of events that the folded store must read again.
+func open(t *testing.T, folder string, replayed int) {
 	t.Helper()
 	t.Run("log", func(t *testing.T) {
 		a := start(t, folder)
 		a.requireValues(t)
+		require.Equal(t, replayed, a.applied, "events that no snapshot has replaced")
 		require.Zero(t, a.listen(t, listener.FileStore(filepath.Join(folder, "checkpoints"))))
 		require.Zero(t, a.listen(t, listener.StreamStore(a.client, "checkpoint-")))
 	})
 	t.Run("export", func(t *testing.T) {
+		if *openIn == "" {
+			testenv.FullLaneOnly(t) // it builds the CLI
+		}
+
 		a := start(t, t.TempDir())
 		a.command(t, "import", filepath.Join(folder, "export.jsonl"))
 		a.requireValues(t)
+		require.Equal(t, replayed, a.applied, "events that no snapshot has replaced")
 	})
 }
 
@@ -149,7 +156,7 @@ func start(t *testing.T, folder string) *application {
 	a.personal = typed.NewRegistry[any](typed.JSON[registered]("registered")).Personal(typed.StreamKeys(client, "person"))
 	a.folded, err = atomicstore.NewFolded(client, atomicstore.FoldedConfig[any, []content]{
 		Config: atomicstore.Config[any]{Category: "folded", Events: events, Timeout: time.Minute},
-		Fold:   a.apply, Snapshots: "states", SnapshotEvery: 1,
+		Fold:   a.apply, Snapshots: "states", SnapshotEvery: 1, Version: 1,
 	})
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, a.folded.Close()) })
@@ -181,13 +188,11 @@ func (a *application) requireValues(t *testing.T) {
 	require.NoError(t, err)
 	require.Equal(t, want, state)
 
-	a.applied = 0 // the store may have replayed, because the release cannot give it a Version
 	for key, view := range a.views {
 		state, err := view.Get(t.Context(), key)
 		require.NoError(t, err)
 		require.Equal(t, want, state.Value)
 	}
-	require.Zero(t, a.applied, "a snapshot was ignored")
 }
 
 // listen runs a listener until it has caught up, and returns how many events it has handled.

@@ -46,7 +46,7 @@ func (k *keys) readStamp(ctx context.Context) ([]byte, error) {
 // reportOrigin tells a lookup whether the table can have held a key that it no longer has.
 func (k *keys) reportOrigin(ctx context.Context, lookup erasure.Lookup, id erasure.KeyID) (err error) {
 	mayBeErased := bytes.HasPrefix(id[:], k.stamp)
-	if !mayBeErased { // if keys were copied into the table, or made by 9619d14e, it may have been among them
+	if !mayBeErased { // if keys were copied into the table, or made without a stamp, it may have been among them
 		if mayBeErased, err = k.queryRow(ctx, k.unstamped, []any{k.stamp}, new(int)); err != nil {
 			return err
 		}

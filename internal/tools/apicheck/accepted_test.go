@@ -2,7 +2,6 @@ package apicheck
 
 import (
 	"os"
-	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
@@ -71,9 +70,7 @@ func TestOnlyTheAcceptedChangesPass(t *testing.T) {
 }
 
 func TestTheChangelogNamesEachAcceptedChange(t *testing.T) {
-	changelog, err := os.ReadFile(filepath.Join(root, "CHANGELOG.md"))
-	require.NoError(t, err)
-	unreleased, _, _ := strings.Cut(string(changelog), "\n## "+released)
+	unreleased, _, _ := strings.Cut(textOf(t, "CHANGELOG.md"), "\n## "+release(t))
 
 	for _, line := range acceptedChanges(t) {
 		name, _, _ := strings.Cut(line, ": ")

@@ -17,7 +17,7 @@ import (
 
 // fullLaneOnly has the folders whose samples mostly repeat the formats of earlier ones. What is new in them has its own tests in the
 // fast lane.
-var fullLaneOnly = []string{"5b6692f7", "5b6692f7-ids"}
+var fullLaneOnly = []string{"5b6692f7", "5b6692f7-ids", "36aacaba"}
 
 // Each runs a test for every sample of a format. The root is the folder testdata/formats; the samples of a commit are
 // in the folder with its name. The test gets the folder of the sample and what stores of checkpoints have there.

@@ -1,0 +1,17 @@
+CREATE TABLE applied (number BIGINT NOT NULL, event TEXT NOT NULL);
+INSERT INTO "applied" (number, event) VALUES (0, '0@order-0');
+INSERT INTO "applied" (number, event) VALUES (1, '0@order-1');
+INSERT INTO "applied" (number, event) VALUES (2, '0@order-2');
+INSERT INTO "applied" (number, event) VALUES (3, '0@order-3');
+INSERT INTO "applied" (number, event) VALUES (4, '0@order-4');
+INSERT INTO "applied" (number, event) VALUES (5, '0@order-5');
+INSERT INTO "applied" (number, event) VALUES (6, '0@order-6');
+INSERT INTO "applied" (number, event) VALUES (7, '0@order-7');
+INSERT INTO "applied" (number, event) VALUES (8, '1@order-0');
+INSERT INTO "applied" (number, event) VALUES (9, '1@order-1');
+INSERT INTO "applied" (number, event) VALUES (10, '1@order-2');
+INSERT INTO "applied" (number, event) VALUES (11, '1@order-3');
+INSERT INTO "applied" (number, event) VALUES (12, '1@order-4');
+INSERT INTO "applied" (number, event) VALUES (13, '1@order-5');
+INSERT INTO "applied" (number, event) VALUES (14, '1@order-6');
+INSERT INTO "applied" (number, event) VALUES (15, '1@order-7');
