@@ -11,6 +11,12 @@ import (
 // SkippedPrefix is followed by the name of a listener in the stream that records its skipped events.
 const SkippedPrefix = "skipped-"
 
+// Up to version 5.0, each running projection writes a report of its statistics about 250 ms after it has read an event.
+const (
+	statisticsStream = "$projections-$master"
+	statisticsType   = "$statistics-report"
+)
+
 // Own says which records of $all are not events for one listener, because handling them would cause further records.
 // The listener and its monitors must agree on that, or the listener seems to lag.
 type Own struct {
@@ -18,6 +24,7 @@ type Own struct {
 	Failures     string // the stream of Config.OnFailure, or ""
 	StorePrefix  string // the prefix of its StreamStore, or ""
 	IsUnfiltered bool   // it has no Config.Where
+	WritesToLog  bool   // it stores its checkpoints, failures or reports on the server
 }
 
 // Has reports whether e, as it is stored in the log, is such a record, or is what the server has derived from one.
@@ -30,6 +37,9 @@ func (o Own) Has(e *eventstore.Event) bool {
 	switch {
 	case IsBookkeeping(e):
 		return true
+	case isStatistics(e):
+		// These follow every write, also a handler's. So a listener gets them only on request, and if it causes none.
+		return o.IsUnfiltered || o.WritesToLog
 	case e.Type == Type:
 		return o.isOfStore(e.Stream)
 	case e.Type == "$>" && o.isOfFailures(e.Stream):
@@ -41,6 +51,15 @@ func (o Own) Has(e *eventstore.Event) bool {
 
 	isFailureRecord := e.Type == "$>" && bytes.HasPrefix(e.Metadata, []byte(`{"listener":`))
 	return hidesOthers && isFailureRecord
+}
+
+// isStatistics reports whether e is a projection's report of statistics, or a link into the stream of those reports.
+func isStatistics(e *eventstore.Event) bool {
+	if e.Type == "$>" {
+		_, target, _ := bytes.Cut(e.Data, []byte("@"))
+		return string(target) == statisticsStream
+	}
+	return e.Type == statisticsType && e.Stream == statisticsStream
 }
 
 func (o Own) isOfStore(stream string) bool {

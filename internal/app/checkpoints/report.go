@@ -32,7 +32,13 @@ const RemovedType = "$listener-removed"
 func (l *Listener) Waiting(from eventstore.Checkpoint) backlog.Query {
 	q := backlog.Query{Stream: l.Stream, From: from, Where: l.Filter.Where()}
 	if l.Stream == eventstore.AllStreams {
-		own := Own{Name: l.Name, Failures: l.Failures, StorePrefix: l.StorePrefix, IsUnfiltered: l.Filter == nil}
+		own := Own{
+			Name:         l.Name,
+			Failures:     l.Failures,
+			StorePrefix:  l.StorePrefix,
+			IsUnfiltered: l.Filter == nil,
+			WritesToLog:  true, // a listener describes itself only in its reports and in the records of a StreamStore
+		}
 		q.Keep = func(e *eventstore.Event) bool { return !own.Has(e) }
 	}
 	return q

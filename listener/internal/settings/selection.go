@@ -85,11 +85,13 @@ func (s *Settings) IsOwnRecord(e *eventstore.ResolvedEvent) bool {
 
 // OwnRecords returns which records of $all are the listener's own.
 func (s *Settings) OwnRecords() checkpoints.Own {
+	prefix := s.StoreTraits().StreamPrefix
 	return checkpoints.Own{
 		Name:         s.Name,
 		Failures:     s.OnFailure.Stream,
-		StorePrefix:  s.StoreTraits().StreamPrefix,
+		StorePrefix:  prefix,
 		IsUnfiltered: s.Filter == nil,
+		WritesToLog:  prefix != "" || s.OnFailure.Stream != "" || s.Report,
 	}
 }
 

@@ -26,8 +26,8 @@ const (
 	// ResetCheck is how often an idle listener with transactions looks whether another process has reset it.
 	ResetCheck = time.Second
 	// PassOthers is the longest time between two saves of a checkpoint that has only passed events that the listener
-	// does not select. Such a save records no work, but the next run reads fewer events. On $all, each save of a
-	// StreamStore is such an event itself. Where a removal would end the listener, see Settings.PassAfter.
+	// does not select. Such a save records no work, but the next run reads fewer events. Where a removal would end
+	// the listener, see Settings.PassAfter.
 	PassOthers = 30 * time.Second
 	// StableAfter is how long a subscription must last to count as stable. When a stable one fails, the backoff starts
 	// over.
