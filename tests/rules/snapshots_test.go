@@ -58,10 +58,10 @@ func addBids(t *testing.T, c *eventstore.Client, n int) {
 	must(c.Append(t.Context(), "lot-1", eventstore.Any, bidEvents.Encode(make([]bid, n)...)))
 }
 
-// deploy makes the snapshots of lot-1 those of another executable.
+// deploy makes the snapshots of lot-1 those of another executable, whose ID happens to look like a number.
 func deploy(t *testing.T, c *eventstore.Client) {
 	last := must(c.LastEvent(t.Context(), snapshotStream)).Event
-	data := strings.ReplaceAll(string(last.Data), build.ID(), "0123456789abcdef")
+	data := strings.ReplaceAll(string(last.Data), build.ID(), "1234567890123456")
 	must(c.AppendOne(t.Context(), snapshotStream, eventstore.Any, eventstore.EventData{Type: last.Type, JSON: true, Data: []byte(data)}))
 	require.NoError(t, c.TruncateBefore(t.Context(), snapshotStream, last.Number+1))
 }
@@ -90,6 +90,25 @@ func TestWhoseSnapshotIsUsed(t *testing.T) {
 					require.NoError(t, c.TruncateBefore(t.Context(), "lot-1", 5))
 				}
 				require.Equal(t, r.want, must(count(t.Context(), c, r.versions[1], countAs(1))))
+			})
+		}
+	}
+}
+
+// The events are deleted, so the snapshot is their only record. It still counts only for its own Version.
+func TestTheSnapshotOfAnotherVersionReplacesNoEvents(t *testing.T) {
+	const long = 1_234_567_890
+	for _, versions := range [][2]int{{1, 2}, {2, 1}, {0, 1}, {1, 0}, {-1, 0}, {long, long + 1}} {
+		for column, count := range counters {
+			cell(t, fmt.Sprintf("from %d to %d", versions[0], versions[1]), column, func(t *testing.T, c *eventstore.Client) {
+				addBids(t, c, 10)
+				require.Equal(t, 100, must(count(t.Context(), c, versions[0], countAs(10))))
+				deploy(t, c)
+				require.NoError(t, c.TruncateBefore(t.Context(), "lot-1", 5))
+
+				_, err := count(t.Context(), c, versions[1], countAs(1))
+				require.ErrorIs(t, err, eventsrc.ErrTruncated)
+				require.Equal(t, 100, must(count(t.Context(), c, versions[0], countAs(10))), "after a rollback")
 			})
 		}
 	}

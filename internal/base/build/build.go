@@ -10,6 +10,9 @@ import (
 	"sync"
 )
 
+// IDLength is the number of hexadecimal digits in the ID of an executable that can be read.
+const IDLength = 16
+
 // ID returns a text that is the same in all processes of one executable, and differs between executables. The first
 // call reads the whole file. If that fails, the result is random, so that no other process has it.
 //
@@ -25,7 +28,7 @@ var ID = sync.OnceValue(func() string {
 	if _, err := io.Copy(sum, file); err != nil {
 		return rand.Text()
 	}
-	return hex.EncodeToString(sum.Sum(nil)[:8])
+	return hex.EncodeToString(sum.Sum(nil)[:IDLength/2])
 })
 
 func open() (*os.File, error) {
