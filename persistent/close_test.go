@@ -113,3 +113,89 @@ func TestRunDoesNotOutlastCloseInALookup(t *testing.T) {
 		require.Equal(t, time.Second, time.Since(begun))
 	})
 }
+
+// blockingRun runs handlers that wait for their context. It returns how long Run took after end, and its result.
+func (w *world) blockingRun(sub *persistent.Subscription, handlers int, end func()) (time.Duration, error) {
+	w.t.Helper()
+	ctx, cancel := context.WithTimeout(w.t.Context(), time.Hour)
+	defer cancel()
+
+	done := make(chan error)
+	go func() {
+		done <- sub.RunEvents(ctx, handlers, func(ctx context.Context, _ eventstore.ResolvedEvent) error {
+			<-ctx.Done()
+			return ctx.Err()
+		})
+	}()
+	time.Sleep(time.Second)
+
+	begun := time.Now()
+	end()
+	err := <-done
+	return time.Since(begun), err
+}
+
+func TestRunEndsAlthoughAllHandlersAreBusy(t *testing.T) {
+	const timeout = time.Minute
+	deleteGroup := func(w *world) { require.NoError(w.t, persistent.Delete(w.t.Context(), w.client, stream, group)) }
+
+	for name, way := range map[string]struct {
+		end    func(w *world, sub *persistent.Subscription)
+		want   error
+		within time.Duration // beyond the timeout
+	}{
+		"Close":               {end: func(_ *world, sub *persistent.Subscription) { _ = sub.Close() }, within: time.Second},
+		"Close of the client": {func(w *world, _ *persistent.Subscription) { _ = w.client.Close() }, eventstore.ErrClosed, 0},
+		"Shutdown": {func(w *world, _ *persistent.Subscription) {
+			require.NoError(w.t, w.client.Shutdown(w.t.Context()))
+		}, eventstore.ErrClosed, 0},
+		"a deletion": {func(w *world, _ *persistent.Subscription) { deleteGroup(w) }, persistent.ErrGroupNotFound, timeout + 15*time.Second},
+		"an error of another Recv": {func(w *world, sub *persistent.Subscription) {
+			deleteGroup(w)
+			_, err := sub.Recv(w.t.Context())
+			require.ErrorIs(w.t, err, persistent.ErrGroupNotFound)
+		}, persistent.ErrGroupNotFound, time.Second},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inWorlds(t, []setup{tcp2310, grpc261}, func(t *testing.T, w *world) {
+				w.fill(2, 0)
+				settings := settingsWith(func(s *persistent.Settings) { s.MessageTimeout = timeout })
+				sub, err := persistent.CreateAndJoin(t.Context(), w.client, persistent.Config{Stream: stream, Group: group}, settings)
+				require.NoError(t, err)
+				defer func() { _ = sub.Close() }()
+
+				took, err := w.blockingRun(sub, 2, func() { way.end(w, sub) })
+				require.ErrorIs(t, err, way.want)
+				require.GreaterOrEqual(t, took, timeout, "the handlers have time to finish")
+				require.LessOrEqual(t, took, timeout+way.within)
+			})
+		})
+	}
+}
+
+func TestCloseEndsABusyWorkerOfAGroupWithoutATimeout(t *testing.T) {
+	inWorlds(t, []setup{tcp2310}, func(t *testing.T, w *world) {
+		w.fill(1, 0)
+		settings := settingsWith(func(s *persistent.Settings) { s.MessageTimeout = persistent.Never })
+		sub, err := persistent.CreateAndJoin(t.Context(), w.client, persistent.Config{Stream: stream, Group: group}, settings)
+		require.NoError(t, err)
+
+		took, err := w.blockingRun(sub, 1, func() { require.NoError(t, sub.Close()) })
+		require.NoError(t, err)
+		require.Equal(t, 30*time.Second, took)
+		require.Equal(t, []string{"0@" + stream}, w.drain(w.join(persistent.Config{Stream: stream, Group: group})))
+	})
+}
+
+func TestAnOverdueHandlerKeepsItsGroup(t *testing.T) {
+	inWorlds(t, []setup{tcp2310, grpc261}, func(t *testing.T, w *world) {
+		w.fill(1, 0)
+		sub := w.createAndJoin(persistent.Config{Stream: stream})
+
+		took, err := w.blockingRun(sub, 1, func() {})
+		require.NoError(t, err)
+		require.Equal(t, time.Hour-time.Second, took)
+		require.Zero(t, sub.Stats().Rejoins)
+		require.NoError(t, sub.Close())
+	})
+}

@@ -25,7 +25,8 @@ const closeTimeout = 2 * time.Second
 // Over gRPC, the server has 50 ms to read an ack that is sent right before Close. A slower server delivers the message
 // again.
 //
-// A blocked Recv returns [eventstore.ErrClosed]. Calling Close again has no effect.
+// A blocked Recv returns [eventstore.ErrClosed]. Close does not wait for the handlers of [Subscription.Run], which
+// cancels them. Calling Close again has no effect.
 func (s *Subscription) Close() error {
 	s.mu.Lock()
 	if s.err == nil {
@@ -100,6 +101,7 @@ func (s *Subscription) end(ctx context.Context, err error) error {
 	if endsNow {
 		s.err = s.wrap("receive", err)
 		s.leave()
+		s.endLifetime()
 	}
 	endErr := s.err
 	s.mu.Unlock()
@@ -122,7 +124,7 @@ func (s *Subscription) endError() error {
 	return s.err
 }
 
-// untilClosed returns a context that is done when ctx is done or Close is called.
+// untilClosed returns a context that is done when ctx is done or the subscription has ended.
 func (s *Subscription) untilClosed(ctx context.Context) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancel(ctx)
 	stop := context.AfterFunc(s.lifetime, cancel)
