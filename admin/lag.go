@@ -138,15 +138,17 @@ func (m *measurement) readCheckpoint(ctx context.Context, start eventstore.Check
 	// Read the stored checkpoint, because server 4.1 does not report it for a group that has just started running.
 	e, err := m.reader.event(ctx, groupconfig.CheckpointStream(m.Stream, m.Name), lastEvent)
 	m.hasWrittenAt = err == nil || errors.Is(err, ErrNotFound)
+	isStored := false
 	if e != nil {
 		m.writtenAt = e.Created
+		checkpoint, isStored = groupconfig.ParseAfter(string(e.Data))
 	}
 
 	switch {
 	case reported:
 	case m.hasWrittenAt && e == nil:
 		m.origin = start // there is no checkpoint yet, so count from the configured starting point
-	case e != nil && checkpoint.UnmarshalText([]byte("after "+strings.Trim(string(e.Data), "\"\\ \r\n"))) == nil:
+	case isStored:
 		m.Checkpoint = checkpoint
 		m.origin = checkpoint
 		m.LastProcessed, _ = checkpoint.Number()

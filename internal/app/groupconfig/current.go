@@ -46,6 +46,13 @@ func Current(ctx context.Context, c *eventstore.Client, stream, name string, opt
 	}}
 	g.Busy = len(info.GetConsumers()) > 0 || info.GetTotal() > 0
 	g.Unfinished = int(info.GetRetrying() + max(info.GetInFlight(), info.GetOutstanding()))
+	g.memory = memory{
+		deliveries: info.GetTotal(),
+		unanswered: int64(info.GetRetrying()) + int64(info.GetOutstanding()),
+		unsent:     int64(info.GetBuffered()),
+		checkpoint: info.GetCheckpoint(),
+		lastKnown:  info.GetLastKnown(),
+	}
 	g.From, g.Err = ParseStart(info.GetStartFrom())
 	return g, nil
 }

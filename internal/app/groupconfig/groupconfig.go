@@ -52,6 +52,8 @@ type Group struct {
 	Busy   bool                  // it has had consumers since the server loaded it; set only by Current over gRPC
 
 	Unfinished int // messages in flight or waiting for redelivery; set only by Current over gRPC
+
+	memory memory // set only by Current over gRPC
 }
 
 // Settings holds the options of a group, under the JSON names that servers use.
@@ -175,6 +177,18 @@ func ParseStart(text string) (from eventstore.Checkpoint, err error) {
 		return from, fmt.Errorf("its start %.50q is neither an event number nor a position", text)
 	}
 	return from, nil
+}
+
+// StoredStart returns the From that a group has once it was created or updated with from.
+func StoredStart(from eventstore.Checkpoint) eventstore.Checkpoint {
+	number, isNumber := from.Number()
+	if isNumber && from.Exclusive() {
+		from = eventstore.At(number + 1)
+	}
+	if from == eventstore.At(0) || from == eventstore.AtPosition(eventstore.Position{}) {
+		return eventstore.Start
+	}
+	return from
 }
 
 // Decode returns the groups in an event of Stream or StreamOfAll.

@@ -13,12 +13,9 @@ import (
 // Change returns the request that creates or updates a group. It validates nothing, so that it can send any settings
 // that servers accept. The numbers must fit in 32 bits. where is the filter of a new group on $all.
 func Change(command messages.Command, s *Settings, from eventstore.Checkpoint, where eventstore.Filter) messages.Request {
-	start, isNumber := from.Number()
-	switch {
-	case from.IsEnd():
+	start, _ := StoredStart(from).Number()
+	if from.IsEnd() {
 		start = -1
-	case isNumber && from.Exclusive():
-		start++
 	}
 
 	n := func(n int) *int32 { return new(int32(n)) } // #nosec G115 -- callers must keep settings within int32
