@@ -30,6 +30,10 @@
 // resumes from their checkpoints. Searches always see a complete generation, so there is nothing to search until the
 // first one has been built.
 //
+// The feed does not switch while the new generation has held, skipped or parked an event that the live one has not,
+// because searches would lose its documents. It keeps both up to date, and logs a warning that names the event and the
+// ways out. The first generation replaces nothing, so it serves without such events.
+//
 // If the index was lost, restart the program, and the feed rebuilds it. If the checkpoints were lost, the feed resends
 // all documents. After the index or the event store was restored from a backup, you have to build a new generation.
 //

@@ -357,7 +357,7 @@ func TestInvalidConfigurations(t *testing.T) {
 	})
 }
 
-func TestAFeedNoticesARestoreOfTheServer(t *testing.T) {
+func TestAFeedNoticesARestoreAndANewGenerationRepairsIt(t *testing.T) {
 	restore.Run(t, func(t *testing.T, servers *restore.Pair) {
 		p := &process{searchEngine: newSearchEngine(t), store: listener.MemoryStore()}
 		write(t, servers.Original.Direct, 3)
@@ -367,8 +367,15 @@ func TestAFeedNoticesARestoreOfTheServer(t *testing.T) {
 		require.NoError(t, stop())
 		_, stop = start(t, servers.Backup.Direct, p.config(1), p)
 		after(time.Second)
-		require.ErrorIs(t, stop(), eventstore.ErrHistoryChanged)
+		err := stop()
+		require.ErrorIs(t, err, eventstore.ErrHistoryChanged)
+		require.ErrorContains(t, err, "change Config.Generation")
 		p.want(t, 1, 3)
+
+		_, stop = start(t, servers.Backup.Direct, p.config(2), p)
+		after(time.Second)
+		require.NoError(t, stop())
+		p.want(t, 2, 5)
 	})
 }
 

@@ -17,6 +17,10 @@ const (
 	statisticsType   = "$statistics-report"
 )
 
+// FailureStream returns the stream in which a *listener.Listener records the events that it skips or parks, or "" if its
+// policy has none. Package listener sets it when it is initialized, so that its public API needs no such method.
+var FailureStream func(listener any) string
+
 // Own says which records of $all are not events for one listener, because handling them would cause further records.
 // The listener and its monitors must agree on that, or the listener seems to lag.
 type Own struct {
