@@ -26,7 +26,7 @@ func (s *Subscription) awaitEnd(ctx context.Context) error {
 	open, cancel := s.untilClosed(ctx)
 	defer cancel()
 
-	for range s.client.Watch(open) { //nolint:revive // only the end of the loop matters
+	for range s.client.Watch(open) { // the loop also ends when the client is closed
 	}
 
 	if isOver := pause.For(ctx, s.handlerTime()) == nil; !isOver {
