@@ -9,6 +9,8 @@ import (
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
+
+	"github.com/goeventstore/eventstore/internal/base/jsonfields"
 )
 
 // jsonDecoder returns the function that decodes the JSON of a T. Other languages write a Protocol Buffers message with
@@ -39,8 +41,7 @@ func isGenerated(t reflect.Type) bool {
 	if t.Kind() != reflect.Pointer || t.Elem().Kind() != reflect.Struct || t.Elem().NumField() == 0 {
 		return false
 	}
-	_, decodesItself := t.MethodByName("UnmarshalJSON")
-	return t.Elem().Field(0).Name == "state" && !decodesItself
+	return t.Elem().Field(0).Name == "state" && !jsonfields.UnmarshalsJSON(t)
 }
 
 // camelCaseKeys returns the quoted JSON names of a message's fields, at any depth, that encoding/json does not match.

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"maps"
 	"reflect"
+	"slices"
 
 	"github.com/google/uuid"
 
@@ -93,10 +94,27 @@ func (t *Type) withSecretsOf(stored, data []byte) []byte {
 	}
 
 	for _, f := range t.personal {
-		if _, isSealed := secretIn(from[f.key]); isSealed {
-			into[f.key] = from[f.key]
+		if key, isFound := t.storedKeyOf(f, from); isFound {
+			delete(into, f.key)
+			into[key] = from[key] // the value can be decrypted only under the key with which it was stored
 		}
 	}
 	merged, _ := json.Marshal(into) // cannot fail, because each value is valid JSON
 	return merged
+}
+
+// storedKeyOf returns the key under which a stored event has the encrypted value of a field. It can have another case
+// than the field's key.
+func (t *Type) storedKeyOf(f personalField, stored map[string]json.RawMessage) (key string, isFound bool) {
+	if _, isSealed := secretIn(stored[f.key]); isSealed {
+		return f.key, true
+	}
+
+	for _, key := range slices.Sorted(maps.Keys(stored)) {
+		receiver := receiverOf(t.goType, key)
+		if _, isSealed := secretIn(stored[key]); isSealed && receiver != nil && slices.Equal(receiver.Index, f.index) {
+			return key, true
+		}
+	}
+	return "", false
 }

@@ -3,11 +3,14 @@
 package jsonshape
 
 import (
+	"cmp"
 	"fmt"
 	"hash/fnv"
 	"io"
 	"reflect"
 	"strings"
+
+	"github.com/goeventstore/eventstore/internal/base/jsonfields"
 )
 
 // Of returns a checksum of the fields that encoding/json stores of a type. It changes with the type. Of returns an
@@ -101,21 +104,23 @@ func (s shape) addContent(t reflect.Type, path string, addressable bool) error {
 }
 
 // addFields checks that JSON can store each field of a struct, and writes the fields' names and types to s.out.
+//
+// A struct that is inlined through a pointer or the option embed is described like a nested one, because stored
+// checksums have it that way. If another field hides one of its fields, the type is still accepted, so that its epochs
+// stay readable. [Exact] and [Encode] then reject each value in which the hidden field is set.
 func (s shape) addFields(t reflect.Type, path string, addressable bool, names map[string]bool) error {
 	s.open[t] = true
 	defer delete(s.open, t)
 
-	for f := range t.Fields() {
-		tag := f.Tag.Get("json")
-		name, _, _ := strings.Cut(tag, ",")
-		embedded := f.Anonymous && f.Type.Kind() == reflect.Struct && name == ""
+	for _, f := range jsonfields.Declared(t) {
+		embedded := f.Anonymous && f.Type.Kind() == reflect.Struct && f.TagName == ""
 		isHidden := !f.IsExported() && !embedded
-		if tag == "-" || isHidden {
+		if f.Role == jsonfields.Ignored || isHidden {
 			return fmt.Errorf("JSON does not contain the field %s.%s: export it, "+
 				"or give %v the methods MarshalJSON and UnmarshalJSON", path, f.Name, t)
 		}
 
-		_, _ = fmt.Fprintf(s.out, "%s %q%s", f.Name, tag, tagVersion(f))
+		_, _ = fmt.Fprintf(s.out, "%s %q%s", f.Name, f.TagText, tagVersion(f))
 		if own, _ := checkMethods(f.Type, path, true); embedded && !own {
 			if err := s.addFields(f.Type, path+"."+f.Name, addressable, names); err != nil {
 				return err
@@ -123,9 +128,7 @@ func (s shape) addFields(t reflect.Type, path string, addressable bool, names ma
 			continue
 		}
 
-		if name == "" {
-			name = f.Name
-		}
+		name := cmp.Or(f.TagName, f.Name)
 		if names[name] {
 			return fmt.Errorf("several fields have the JSON name %q in %s: give them different names", name, path)
 		}
@@ -138,7 +141,7 @@ func (s shape) addFields(t reflect.Type, path string, addressable bool, names ma
 }
 
 func (s shape) addKey(t reflect.Type, path string) error {
-	if !isStringOrInteger(t) && !marshalsText(t) {
+	if !isStringOrInteger(t) && !jsonfields.MarshalsText(t) {
 		return fmt.Errorf("JSON cannot store the keys of %s, which have type %v: use strings or integers", path, t)
 	}
 	return s.add(t, path+" key", false)
@@ -161,7 +164,7 @@ func checkEmbedded(t reflect.Type, path string) error {
 		return nil
 	}
 	for f := range t.Fields() {
-		if f.Anonymous && marshals(reflect.PointerTo(f.Type)) {
+		if f.Anonymous && jsonfields.Marshals(reflect.PointerTo(f.Type)) {
 			return fmt.Errorf("JSON may store only the embedded %v of %s: give the field a name", f.Type, path)
 		}
 	}
@@ -179,7 +182,10 @@ func checkMethods(t reflect.Type, path string, addressable bool) (own bool, err 
 	for _, m := range []struct {
 		encodes, decodes func(reflect.Type) bool
 		missing          string
-	}{{marshalsJSON, unmarshalsJSON, "UnmarshalJSON"}, {marshalsText, unmarshalsText, "UnmarshalText"}} {
+	}{
+		{jsonfields.MarshalsJSON, jsonfields.UnmarshalsJSON, "UnmarshalJSON"},
+		{jsonfields.MarshalsText, jsonfields.UnmarshalsText, "UnmarshalText"},
+	} {
 		switch {
 		case !m.encodes(pointer):
 		case !addressable && !m.encodes(t): // encoding/json calls no pointer methods on map keys or values

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"sync"
 
+	"github.com/goeventstore/eventstore/internal/base/jsonfields"
 	"github.com/goeventstore/eventstore/internal/base/jsonshape"
 )
 
@@ -67,7 +68,7 @@ func (s *search) in(v reflect.Value, index []int, hidden bool) (name string) {
 			isForeign := s.needsFieldName && f.mayBeForeign
 			tagged := f.isTagged && !isForeign
 			switch {
-			case !hidden && s.isJSON && f.Tag.Get("json") == "-":
+			case !hidden && s.isJSON && f.Role == jsonfields.Ignored:
 			case tagged && !v.Field(i).IsZero() && !s.isEncrypted(index):
 				return strings.TrimPrefix(v.Type().Name()+"."+f.Name, ".")
 			case !tagged && (hidden || f.IsExported() || f.Anonymous):

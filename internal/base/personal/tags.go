@@ -5,6 +5,7 @@ import (
 	"strings"
 	"sync"
 
+	"github.com/goeventstore/eventstore/internal/base/jsonfields"
 	"github.com/goeventstore/eventstore/internal/base/lazy"
 )
 
@@ -25,13 +26,30 @@ func IsMistyped(f reflect.StructField, event reflect.Type) bool {
 	if found == nil {
 		return false
 	}
-	_, exists := event.FieldByName(found[1])
+	_, exists := FieldNamed(event, found[1])
 	return exists
+}
+
+// FieldNamed returns the field of a struct that a tag means by a Go name. That is the field that Go selects, or else the
+// only one with that name among the fields that JSON stores, which include those behind the option embed.
+func FieldNamed(event reflect.Type, name string) (f reflect.StructField, exists bool) {
+	if f, exists := event.FieldByName(name); exists {
+		return f, true
+	}
+
+	matches := 0
+	for _, m := range jsonfields.Of(event) {
+		if m.IsStored && m.Name == name {
+			f = m.StructField
+			matches++
+		}
+	}
+	return f, matches == 1
 }
 
 // field is what a search needs to know about a field of a struct.
 type field struct {
-	reflect.StructField
+	jsonfields.Field
 	isTagged bool // also if the tag is mistyped
 	// mayBeForeign means that the tag cannot name an exported field, like the personal:"true" of another library.
 	mayBeForeign bool
@@ -45,10 +63,9 @@ func fieldsOf(t reflect.Type) []field {
 	}
 
 	fields := make([]field, t.NumField())
-	for i := range fields {
-		f := t.Field(i)
+	for i, f := range jsonfields.Declared(t) {
 		person, isTagged := f.Tag.Lookup(Tag)
-		fields[i] = field{f, isTagged || IsMistyped(f, t), isTagged && person == strings.ToLower(person)}
+		fields[i] = field{f, isTagged || IsMistyped(f.StructField, t), isTagged && person == strings.ToLower(person)}
 	}
 	structs.Store(t, fields)
 	return fields

@@ -16,7 +16,7 @@ type Events map[string]reflect.Type
 // Check returns an error if the events and the file differ. If the only difference is that the events have new lines,
 // it adds them to the file, so that the next call passes. It changes the file in no other case.
 func Check(events Events, name string) error {
-	current, err := linesOf(events)
+	current, err := describe(events)
 	if err != nil {
 		return err
 	}
@@ -29,6 +29,10 @@ func Check(events Events, name string) error {
 	switch {
 	case len(d.lost) > 0:
 		return d.lostError(events)
+	case len(d.unconfirmed) > 0:
+		return fmt.Errorf("the option embed has no effect on these fields, because of the name in their tag or their type:\n%s"+
+			"If it had an effect in a deployed release, stored events would lose these values, so undo the change.\n"+
+			"Otherwise add these lines to the file yourself, without the +", list("+", d.unconfirmed))
 	case len(d.reused) > 0:
 		return fmt.Errorf("these names were dropped, but stored events can still have them:\n%s"+
 			`Choose other names. If you mean the same field or tag as before, remove the word "dropped" in the file`,
@@ -53,12 +57,15 @@ type difference struct {
 	added  []line // entries that the code needs, but that the schema file lacks or marks "dropped"
 	reused []line // new fields or events that have the name of one that the user marked as removed
 
+	hasHidden   bool   // some lines are lost because a new field competes for their key
+	unconfirmed []line // new lines that only the user may add; see ignoredEmbed
+
 	isDropped map[string]bool // the events and fields that the file marks as removed on purpose
 }
 
-func compare(f file, current []line) (d difference) {
-	isCurrent := make(map[line]bool, len(current))
-	for _, l := range current {
+func compare(f file, current description) (d difference) {
+	isCurrent := make(map[line]bool, len(current.lines))
+	for _, l := range current.lines {
 		isCurrent[l] = true
 	}
 
@@ -76,15 +83,20 @@ func compare(f file, current []line) (d difference) {
 		}
 	}
 
-	for _, l := range current {
+	for _, l := range current.lines {
 		if isInFile[l] {
 			continue
 		}
 		d.added = append(d.added, l)
-		if d.isDropped[l.path] {
+		if d.isDropped[l.path] && !strings.HasPrefix(l.kind, exactKey) { // the field's other line tells whether it is new
 			d.reused = append(d.reused, l)
 		}
 	}
+
+	hidden := hiddenLines(current.rivals, isInFile)
+	d.lost = append(d.lost, hidden...)
+	d.hasHidden = len(hidden) > 0
+	d.unconfirmed = unconfirmedLines(current.ignoredEmbeds, isInFile)
 	return d
 }
 
@@ -92,6 +104,8 @@ const (
 	adviceForRegistries = `If these events belong to another registry, the two registries share this file.
 Give each its own file: move the lines of one registry to a second file, and pass that to its CheckFormats.
 Otherwise this registry can no longer read these events`
+	adviceForHidden = `A new field has the same JSON key as an old one, because the option embed puts them into one object.
+Give the new field another key. An object can also have only one field for unknown keys`
 	adviceForValues = `Stored events would lose these values or fail to decode. Undo the change, or give each of these
 events a new name. Pass the old name to typed.Formerly, or to typed.FormerName if the fields are the same.
 If no reader needs the stored values, write "dropped" before each of these lines in the file.
@@ -121,6 +135,9 @@ func (d difference) lostError(events Events) error {
 	var advice []string
 	if d.hasLostName(events) {
 		advice = append(advice, adviceForRegistries)
+	}
+	if d.hasHidden {
+		advice = append(advice, adviceForHidden)
 	}
 	if len(isValueLost) > 0 {
 		advice = append(advice, adviceForValues)

@@ -30,7 +30,7 @@ var leaves = []any{
 var (
 	goNames = []string{"A", "B", "Id", "ID", "İd", "Größe", "Inner"}
 	keys    = []string{"", "", "", "", "a", "B", "id", "größe", "a.b", "inner", "-"}
-	options = []string{"", "", "", "", ",", ",omitempty", ",omitzero", ",string"}
+	options = []string{"", "", "", "", ",", ",omitempty", ",omitzero", ",string", ",embed", ",embed", ",case:strict"}
 )
 
 func (g generator) anyType(depth int) reflect.Type {
