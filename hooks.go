@@ -49,7 +49,7 @@ type (
 	OnCallStart interface{ OnCallStart(info CallStartInfo) }
 	// OnCallEnd is called when a call has ended. For AppendAsync, that is when Wait returns the result.
 	OnCallEnd interface{ OnCallEnd(info CallEndInfo) }
-	// OnHeartbeat is called when the server has replied to a heartbeat of the client.
+	// OnHeartbeat is called when the server has replied to a heartbeat of the client, which happens only over TCP.
 	OnHeartbeat interface{ OnHeartbeat(info HeartbeatInfo) }
 	// OnRetry is called when a call is resent after a timeout, a lost connection or a server's refusal to handle it,
 	// but not when it is resent with new credentials. It runs asynchronously, so the call may have ended by then.

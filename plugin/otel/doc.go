@@ -41,7 +41,8 @@
 //	eventstoredb.client.io                      counter          By            bytes sent and received, by
 //	                                                                           network.io.direction
 //
-// Over gRPC, the byte counts and the heartbeat durations do not measure the network.
+// Over gRPC there are no heartbeat durations, and the byte counts are those of the requests and replies before they
+// are translated for the network.
 //
 // # Metrics of a listener
 //
