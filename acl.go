@@ -127,16 +127,16 @@ func (a *ACL) isNarrowerThan(defaults *ACL, builtIn string) bool {
 
 // protects reports whether acl keeps somebody out of the stream whom the default ACL would let in. Removing any other
 // ACL opens nothing.
-func (c *Client) protects(ctx context.Context, stream string, acl *ACL, opt CallOption) (bool, error) {
+func (c *Client) protects(ctx context.Context, stream string, acl *ACL, o callOptions) (bool, error) {
 	if !acl.isNarrowerThan(nil, RoleAll) {
 		return false, nil
 	}
 
 	isSystem := strings.HasPrefix(stream, "$")
-	settings, err := c.SystemSettings(ctx, opt)
+	settings, err := c.SystemSettings(ctx, o)
 	switch {
 	case transport.IsDeniedByNode(err): // only administrators may read the settings
-		return c.mayReadByDefault(ctx, isSystem, opt)
+		return c.mayReadByDefault(ctx, isSystem, o)
 	case err != nil && !errors.Is(err, ErrMetadata):
 		return false, err
 	case isSystem:
@@ -147,13 +147,13 @@ func (c *Client) protects(ctx context.Context, stream string, acl *ACL, opt Call
 
 // mayReadByDefault reports whether the default ACL lets the user read. It tries a stream that has no ACL of its own,
 // because it does not exist.
-func (c *Client) mayReadByDefault(ctx context.Context, isSystem bool, opt CallOption) (bool, error) {
+func (c *Client) mayReadByDefault(ctx context.Context, isSystem bool, o callOptions) (bool, error) {
 	missing := uuid.NewString()
 	if isSystem {
 		missing = "$" + missing
 	}
 
-	_, err := c.LastEvent(ctx, missing, opt)
+	_, err := c.LastEvent(ctx, missing, o)
 	switch {
 	case errors.Is(err, ErrStreamNotFound):
 		return true, nil
@@ -173,20 +173,21 @@ type SystemSettings struct {
 // SystemSettings returns the default ACLs, which are nil if no settings are stored. Like [Client.Metadata], it parses
 // as leniently as servers do and returns [ErrMetadata] for settings that they ignore.
 func (c *Client) SystemSettings(ctx context.Context, opts ...CallOption) (SystemSettings, error) {
-	var s SystemSettings
-	e, err := c.ReadEvent(ctx, settingsStream, End, Options(opts...), RawLinks())
-	switch {
-	case errors.Is(err, ErrStreamNotFound) || errors.Is(err, ErrEventNotFound):
-		return s, nil
-	case err != nil:
-		return s, renameOp(err, "read settings", settingsStream)
-	}
+	return c.newOperation("read settings", settingsStream, opts).run(ctx, func(o callOptions) (SystemSettings, error) {
+		e, err := c.LastEvent(ctx, settingsStream, o, RawLinks())
+		switch {
+		case errors.Is(err, ErrStreamNotFound) || errors.Is(err, ErrEventNotFound):
+			return SystemSettings{}, nil
+		case err != nil:
+			return SystemSettings{}, err
+		}
 
-	if err := s.readEvent(e.Original()); err != nil {
-		err = fmt.Errorf("%w: servers ignore the stored settings: %w", ErrMetadata, err)
-		return SystemSettings{}, &OpError{Op: "read settings", Stream: settingsStream, Err: err}
-	}
-	return s, nil
+		var s SystemSettings
+		if err := s.readEvent(e.Original()); err != nil {
+			return SystemSettings{}, fmt.Errorf("%w: servers ignore the stored settings: %w", ErrMetadata, err)
+		}
+		return s, nil
+	})
 }
 
 // SetSystemSettings replaces the default ACLs. Only administrators may call it.
@@ -195,36 +196,36 @@ func (c *Client) SystemSettings(ctx context.Context, opts ...CallOption) (System
 // user streams on purpose, set UserStreams to an empty ACL.
 func (c *Client) SetSystemSettings(ctx context.Context, s SystemSettings, opts ...CallOption) error {
 	data, err := json.Marshal(s)
-	if err != nil {
-		return &OpError{Op: "set settings", Stream: settingsStream, Err: err}
-	}
+	events := []EventData{{Type: typeSettings, JSON: true, Data: data}}
 
-	// Wait for all earlier appends, because the new permissions must not apply to them.
-	if err := c.transport.WaitForAppends(ctx, ""); err != nil {
-		return &OpError{Op: "set settings", Stream: settingsStream, Err: err}
-	}
+	op := c.newOperation("set settings", settingsStream, opts, err).writing(payloadSize(events))
+	return op.do(ctx, func(o callOptions) error {
+		// Wait for all earlier appends, because the new permissions must not apply to them.
+		if err := c.transport.WaitForAppends(ctx, ""); err != nil {
+			return err
+		}
+		if err := c.checkSettings(ctx, s, o); err != nil {
+			return err
+		}
 
-	if err := c.checkSettings(ctx, s, opts); err != nil {
-		return renameOp(err, "set settings", settingsStream)
-	}
-
-	_, err = c.Append(ctx, settingsStream, Any, []EventData{{Type: typeSettings, JSON: true, Data: data}}, opts...)
-	return renameOp(err, "set settings", settingsStream)
+		_, err := c.Append(ctx, settingsStream, Any, events, o)
+		return err
+	})
 }
 
 // checkSettings returns an error if s leaves out UserStreams, and would thereby open the user streams.
-func (c *Client) checkSettings(ctx context.Context, s SystemSettings, opts []CallOption) error {
+func (c *Client) checkSettings(ctx context.Context, s SystemSettings, o callOptions) error {
 	if s.UserStreams != nil || s.SystemStreams == nil {
 		return nil
 	}
 
-	stored, err := c.SystemSettings(ctx, opts...)
+	stored, err := c.SystemSettings(ctx, o)
 	switch {
 	case errors.Is(err, ErrMetadata), transport.IsDeniedByNode(err):
 		return nil
 	case stored.UserStreams.isNarrowerThan(nil, RoleAll):
-		return &OpError{Err: argument("settings without UserStreams would remove the default ACL of user streams, and " +
-			"open them to everyone: change the result of SystemSettings, or set UserStreams to an empty ACL")}
+		return argument("settings without UserStreams would remove the default ACL of user streams, and " +
+			"open them to everyone: change the result of SystemSettings, or set UserStreams to an empty ACL")
 	}
 	return err
 }

@@ -32,6 +32,14 @@ func (e *EventData) encodedSize() int64 {
 	return int64(fieldSize(size))
 }
 
+// payloadSize returns how many bytes the events count against WithMaxInFlightBytes.
+func payloadSize(events []EventData) (size int64) {
+	for i := range events {
+		size += int64(len(events[i].Type) + len(events[i].Data) + len(events[i].Metadata))
+	}
+	return size
+}
+
 // fieldSize returns the size of a protobuf field with n bytes and a tag of one byte.
 func fieldSize(n int) int { return 1 + protowire.SizeBytes(n) }
 

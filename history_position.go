@@ -101,7 +101,7 @@ func (h historyCheck) lockPosition(ctx context.Context, at Checkpoint) (*positio
 		select {
 		case p.lock <- struct{}{}:
 		case <-ctx.Done():
-			return nil, &OpError{Op: "read", Stream: AllStreams, Err: pause.ContextError(ctx, h.c.State().Err)}
+			return nil, pause.ContextError(ctx, h.c.State().Err)
 		}
 
 		if p.isAccepted || p == current() {

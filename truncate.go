@@ -18,34 +18,38 @@ import (
 // Without [RequireLeader], it decides on the connected node's copy of the metadata, which may be behind the leader's,
 // and cannot check the number.
 func (c *Client) TruncateBefore(ctx context.Context, stream string, number int64, opts ...CallOption) error {
-	if number < 0 || number == softDeleted || number == softDeleted32 {
-		err := argument("event number must be 0 to %d, but not %d, got %d; to hide all events, use Delete",
-			int64(softDeleted-1), softDeleted32, number)
-		return &OpError{Op: "truncate", Stream: stream, Err: err}
-	}
-
-	opt := Options(opts...)
-	_, err := c.changeMetadata(ctx, "truncate", stream, opt, func(m *StreamMetadata) (bool, error) {
-		if m.SoftDeleted() {
-			return false, &OpError{Err: ErrStreamNotFound}
-		}
-		if number <= m.TruncateBefore {
-			return false, nil
-		}
-		m.TruncateBefore = number
-		return true, c.checkTruncation(ctx, stream, number, opt)
+	op := c.newOperation("truncate", stream, opts, checkTruncateBefore(number), checkMetadataOf(stream))
+	return op.do(ctx, func(o callOptions) error {
+		_, err := c.changeMetadata(ctx, stream, o, func(m *StreamMetadata) (bool, error) {
+			if m.SoftDeleted() {
+				return false, ErrStreamNotFound
+			}
+			if number <= m.TruncateBefore {
+				return false, nil
+			}
+			m.TruncateBefore = number
+			return true, c.checkTruncation(ctx, stream, number, o)
+		})
+		return err
 	})
-	return err
+}
+
+func checkTruncateBefore(number int64) error {
+	if number < 0 || number == softDeleted || number == softDeleted32 {
+		return argument("event number must be 0 to %d, but not %d, got %d; to hide all events, use Delete",
+			int64(softDeleted-1), softDeleted32, number)
+	}
+	return nil
 }
 
 // checkTruncation returns an error if hiding the events before number would also hide future events.
-func (c *Client) checkTruncation(ctx context.Context, stream string, number int64, opt CallOption) error {
-	if !c.Transport(opt).NeedsLeader() { // a follower may lack the newest events
+func (c *Client) checkTruncation(ctx context.Context, stream string, number int64, o callOptions) error {
+	if o.anyNode { // a follower may lack the newest events
 		return nil
 	}
 
 	// Read beyond the end, so that the reply has no event.
-	page, err := c.ReadPage(ctx, stream, At(softDeleted32-1), 1, opt, RawLinks())
+	page, err := c.ReadPage(ctx, stream, At(softDeleted32-1), 1, o, RawLinks())
 	if transport.IsDeniedByNode(err) {
 		return nil
 	}
@@ -55,7 +59,7 @@ func (c *Client) checkTruncation(ctx context.Context, stream string, number int6
 
 	last := page.Last
 	if last < 0 { // over gRPC, older servers do not report it
-		e, err := c.LastEvent(ctx, stream, opt, RawLinks())
+		e, err := c.LastEvent(ctx, stream, o, RawLinks())
 		if errors.Is(err, ErrEventNotFound) || errors.Is(err, ErrStreamNotFound) { // all events are hidden already
 			return nil
 		}
@@ -66,8 +70,8 @@ func (c *Client) checkTruncation(ctx context.Context, stream string, number int6
 	}
 
 	if number > last+1 {
-		return &OpError{Err: argument("the last event is %d, so truncating before %d would hide events that are "+
-			"appended later: pass at most %d", last, number, last+1)}
+		return argument("the last event is %d, so truncating before %d would hide events that are "+
+			"appended later: pass at most %d", last, number, last+1)
 	}
 	return nil
 }
@@ -82,9 +86,14 @@ func (c *Client) checkTruncation(ctx context.Context, stream string, number int6
 //
 // It makes two writes, and a failure between them leaves the stream truncated. The error then says how to finish.
 func (c *Client) Undelete(ctx context.Context, stream string, opts ...CallOption) error {
+	op := c.newOperation("undelete", stream, opts, checkMetadataOf(stream))
+	return op.do(ctx, func(o callOptions) error { return c.undelete(ctx, stream, o) })
+}
+
+func (c *Client) undelete(ctx context.Context, stream string, o callOptions) error {
 	// Undelete takes two metadata writes. This first one recreates the stream, but the old events stay hidden.
 	deleted := false
-	m, err := c.changeMetadata(ctx, "undelete", stream, Options(opts...), func(m *StreamMetadata) (bool, error) {
+	m, err := c.changeMetadata(ctx, stream, o, func(m *StreamMetadata) (bool, error) {
 		deleted = m.SoftDeleted()
 		m.TruncateBefore = 0
 		return deleted, nil
@@ -98,11 +107,11 @@ func (c *Client) Undelete(ctx context.Context, stream string, opts ...CallOption
 
 	// Write our metadata a second time, to make the old events visible. The server reacted to our first write by adding
 	// metadata that hides them, which is why we expect the version to be one higher.
-	_, err = c.SetMetadata(ctx, stream, m.Version+1, m, opts...)
+	_, err = c.SetMetadata(ctx, stream, m.Version+1, m, o)
 	if errors.Is(err, ErrWrongExpectedVersion) && !MaybeApplied(err) {
 		return nil // another client has written newer metadata, so leave it in place
 	}
-	return unfinishedUndelete(renameOp(err, "undelete", stream))
+	return unfinishedUndelete(err)
 }
 
 // unfinishedUndelete extends err with advice on how to finish an Undelete that failed halfway. The old events may still

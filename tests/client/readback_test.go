@@ -124,7 +124,8 @@ func TestResentAppendIsComparedWithStoredEvents(t *testing.T) {
 // reads belong to the append, so that they do not wait, and Shutdown waits for them.
 func TestShutdownLetsAReadBackFinish(t *testing.T) {
 	own := []uuid.UUID{uuid.New()}
-	play(t, func(p *scripted.Peer) {
+	events := []eventstore.EventData{{ID: own[0], Type: "t"}}
+	serve := func(p *scripted.Peer) {
 		alive(p, func(f messages.Frame) bool {
 			if f.Command != messages.WriteEvents {
 				time.Sleep(time.Second)
@@ -137,14 +138,24 @@ func TestShutdownLetsAReadBackFinish(t *testing.T) {
 			p.SendRequest(f.ID, &messages.AppendCompleted{Result: messages.WrongExpectedVersion})
 			return true
 		})
-	}, func(t *testing.T, c *eventstore.Client) {
+	}
+
+	play(t, serve, func(t *testing.T, c *eventstore.Client) {
 		var group sync.WaitGroup
 		group.Go(func() {
-			_, err := c.Append(t.Context(), "s", eventstore.NoStream, []eventstore.EventData{{ID: own[0], Type: "t"}})
+			_, err := c.Append(t.Context(), "s", eventstore.NoStream, events)
 			require.NoError(t, err)
 		})
 		time.Sleep(500 * time.Millisecond)
 		require.NoError(t, c.Shutdown(t.Context()))
 		group.Wait()
+	}, eventstore.WithMaxInFlight(1))
+
+	play(t, serve, func(t *testing.T, c *eventstore.Client) {
+		pending := c.AppendAsync(t.Context(), "s", eventstore.NoStream, events)
+		require.NoError(t, c.Shutdown(t.Context()))
+
+		_, err := pending.Wait(t.Context())
+		require.NoError(t, err, "nobody was waiting for the result during Shutdown")
 	}, eventstore.WithMaxInFlight(1))
 }

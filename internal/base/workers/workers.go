@@ -38,7 +38,7 @@ func (g *Group) Call(f func()) {
 	f()
 }
 
-// CallFrom calls a function of the user. It uses Call if ctx comes from Context.
+// CallFrom calls a function of the user. It uses Call if ctx comes from Context or Mark.
 func (g *Group) CallFrom(ctx context.Context, f func()) {
 	// On a goroutine outside the group, just call f. Call tells Wait that there is one goroutine fewer to wait for, so
 	// using it here could make Wait return too early.
@@ -55,7 +55,12 @@ type workerKey struct{ of *Group }
 
 // Context returns a context for the goroutines of the group. It has the values of ctx, but is not canceled with it.
 func (g *Group) Context(ctx context.Context) context.Context {
-	return context.WithValue(context.WithoutCancel(ctx), workerKey{g}, true)
+	return g.Mark(context.WithoutCancel(ctx))
+}
+
+// Mark returns ctx as the context of a goroutine of the group.
+func (g *Group) Mark(ctx context.Context) context.Context {
+	return context.WithValue(ctx, workerKey{g}, true)
 }
 
 func (g *Group) change(running, calling int) {

@@ -28,8 +28,8 @@ func (a *async) reset() {
 	a.state.Store(0)
 }
 
-// Start sends the request without waiting for the reply. ctx applies to the whole operation. When the call completes,
-// the transport releases the slots taken by EnterAppend.
+// Start sends an append or the request for a page without waiting for the reply. ctx applies to the whole operation.
+// When the call completes, the transport releases what Admit and EnterWrite have taken, or EnterPage.
 func (c *Call) Start(ctx context.Context) {
 	c.async.ctx = ctx //nolint:fatcontext // first, because Discard needs it after a hook has panicked
 	if c.isTimed() {
@@ -102,19 +102,33 @@ func (c *Call) finishAsync(err error) {
 	if c.async.stopWatching != nil {
 		c.async.stopWatching()
 	}
+	if c.isTimed() {
+		c.took = time.Since(c.startedAt)
+	}
+
+	if w := c.write; w != nil && w.mayConflictWithItself(err) {
+		c.t.Workers.Go(func() { // the read loop, which may be our caller, must not wait for a read
+			w.readBack(c.t.Workers.Mark(c.async.ctx))
+			c.publish(nil)
+		})
+		return
+	}
+	c.publish(err)
+}
+
+// publish makes err the result of an async call that the caller has claimed.
+func (c *Call) publish(err error) {
 	// Stop counting the call as in flight right away, because its caller may never collect the result.
 	if c.write != nil {
-		c.t.LeaveAppend(c.write)
+		c.t.LeaveWrite(c.write.Size, false)
+		c.t.Dismiss()
 	} else {
 		c.t.Leave(false)
 		c.t.leavePage(c.page.window)
 	}
 
-	if c.isTimed() {
-		c.took = time.Since(c.startedAt)
-	}
 	c.err = err
-	previous = c.async.state.Or(completed)
+	previous := c.async.state.Or(completed)
 	if previous&awaited != 0 {
 		c.done <- struct{}{}
 	}
