@@ -125,29 +125,45 @@ func (a *ACL) isNarrowerThan(defaults *ACL, builtIn string) bool {
 	return false
 }
 
-// protects reports whether acl keeps somebody out of the stream whom the default ACL would let in. Removing any other
-// ACL opens nothing.
-func (c *Client) protects(ctx context.Context, stream string, acl *ACL, o callOptions) (bool, error) {
+// aclEffect says what the ACL of a stream does in comparison with the default ACL.
+type aclEffect int
+
+const (
+	keepsNobodyOut aclEffect = iota // removing the ACL opens nothing
+	protects                        // it keeps out somebody whom the default ACL would let in
+	unknownEffect                   // it may protect the stream, or only grant access to it
+)
+
+const unknownEffectText = "the stream has an ACL, and this user may not read the default ACL to tell whether removing it opens the stream"
+
+// effectOf returns the effect of the ACL of a stream, which may be nil.
+func (c *Client) effectOf(ctx context.Context, stream string, acl *ACL, o callOptions) (aclEffect, error) {
 	if !acl.isNarrowerThan(nil, RoleAll) {
-		return false, nil
+		return keepsNobodyOut, nil
 	}
 
 	isSystem := strings.HasPrefix(stream, "$")
 	settings, err := c.SystemSettings(ctx, o)
 	switch {
 	case transport.IsDeniedByNode(err): // only administrators may read the settings
-		return c.mayReadByDefault(ctx, isSystem, o)
+		return c.effectWithoutSettings(ctx, isSystem, o)
 	case err != nil && !errors.Is(err, ErrMetadata):
-		return false, err
-	case isSystem:
-		return acl.isNarrowerThan(settings.SystemStreams, RoleAdmins), nil
+		return unknownEffect, err
 	}
-	return acl.isNarrowerThan(settings.UserStreams, RoleAll), nil
+
+	isNarrower := acl.isNarrowerThan(settings.UserStreams, RoleAll)
+	if isSystem {
+		isNarrower = acl.isNarrowerThan(settings.SystemStreams, RoleAdmins)
+	}
+	if isNarrower {
+		return protects, nil
+	}
+	return keepsNobodyOut, nil
 }
 
-// mayReadByDefault reports whether the default ACL lets the user read. It tries a stream that has no ACL of its own,
-// because it does not exist.
-func (c *Client) mayReadByDefault(ctx context.Context, isSystem bool, o callOptions) (bool, error) {
+// effectWithoutSettings counts an ACL as one that protects if the default ACL lets the user read. To find that out, it
+// tries a stream that has no ACL of its own, because it does not exist.
+func (c *Client) effectWithoutSettings(ctx context.Context, isSystem bool, o callOptions) (aclEffect, error) {
 	missing := uuid.NewString()
 	if isSystem {
 		missing = "$" + missing
@@ -156,11 +172,11 @@ func (c *Client) mayReadByDefault(ctx context.Context, isSystem bool, o callOpti
 	_, err := c.LastEvent(ctx, missing, o)
 	switch {
 	case errors.Is(err, ErrStreamNotFound):
-		return true, nil
+		return protects, nil
 	case transport.IsDeniedByNode(err):
-		return false, nil
+		return unknownEffect, nil
 	}
-	return false, err
+	return unknownEffect, err
 }
 
 // SystemSettings holds the default ACLs for streams that have none of their own. Without settings, everyone has full
@@ -170,13 +186,13 @@ type SystemSettings struct {
 	SystemStreams *ACL `json:"$systemStreamAcl,omitempty"`
 }
 
-// SystemSettings returns the default ACLs, which are nil if no settings are stored. Like [Client.Metadata], it parses
-// as leniently as servers do and returns [ErrMetadata] for settings that they ignore.
+// SystemSettings returns the default ACLs, which are nil if no settings are stored or their stream is deleted. Like
+// [Client.Metadata], it parses as leniently as servers do and returns [ErrMetadata] for settings that they ignore.
 func (c *Client) SystemSettings(ctx context.Context, opts ...CallOption) (SystemSettings, error) {
 	return c.newOperation("read settings", settingsStream, opts).run(ctx, func(o callOptions) (SystemSettings, error) {
 		e, err := c.LastEvent(ctx, settingsStream, o, RawLinks())
 		switch {
-		case errors.Is(err, ErrStreamNotFound) || errors.Is(err, ErrEventNotFound):
+		case errors.Is(err, ErrStreamNotFound), errors.Is(err, ErrEventNotFound), errors.Is(err, ErrStreamDeleted):
 			return SystemSettings{}, nil
 		case err != nil:
 			return SystemSettings{}, err

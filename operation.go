@@ -152,10 +152,26 @@ func asOpError(err error) *OpError {
 }
 
 // withAdvice adds a sentence to the error of a step.
-func withAdvice(err error, advice string) *OpError {
+func withAdvice(err error, advice string) error {
 	advised := asOpError(err)
 	advised.Err = fmt.Errorf("%w; %s", advised.Err, advice)
 	return advised
+}
+
+// inDoubt returns the error of a step as that of an operation whose earlier steps may have changed something.
+func inDoubt(err error) error {
+	doubted := asOpError(err)
+	doubted.Unknown = true
+	return doubted
+}
+
+// withContextError returns the error of a step, which becomes the last failure of the error of ctx if that is done.
+func withContextError(ctx context.Context, err error) error {
+	ended := asOpError(err)
+	if ctx.Err() != nil {
+		ended.Err = pause.ContextError(ctx, ended.Err)
+	}
+	return ended
 }
 
 // roundTrip sends one request of an operation, and passes the completed call to decode. It recycles the call.

@@ -3,7 +3,6 @@ package eventstore
 import (
 	"context"
 	"errors"
-	"fmt"
 
 	"github.com/goeventstore/eventstore/internal/client/transport"
 )
@@ -20,18 +19,29 @@ import (
 func (c *Client) TruncateBefore(ctx context.Context, stream string, number int64, opts ...CallOption) error {
 	op := c.newOperation("truncate", stream, opts, checkTruncateBefore(number), checkMetadataOf(stream))
 	return op.do(ctx, func(o callOptions) error {
-		_, err := c.changeMetadata(ctx, stream, o, func(m *StreamMetadata) (bool, error) {
-			if m.SoftDeleted() {
-				return false, ErrStreamNotFound
-			}
-			if number <= m.TruncateBefore {
-				return false, nil
-			}
-			m.TruncateBefore = number
-			return true, c.checkTruncation(ctx, stream, number, o)
-		})
-		return err
+		return c.untilUndisturbed(ctx, func() error { return c.truncate(ctx, stream, number, o) })
 	})
+}
+
+// truncate makes one attempt of TruncateBefore.
+func (c *Client) truncate(ctx context.Context, stream string, number int64, o callOptions) error {
+	m, err := c.metadataAfterAppends(ctx, stream, o)
+	switch {
+	case err != nil:
+		return err
+	case m.SoftDeleted():
+		return ErrStreamNotFound
+	case number <= m.TruncateBefore:
+		return nil
+	}
+
+	if err := c.checkTruncation(ctx, stream, number, o); err != nil {
+		return err
+	}
+
+	m.TruncateBefore = number
+	_, err = c.SetMetadata(ctx, stream, m.Version, m, o)
+	return err
 }
 
 func checkTruncateBefore(number int64) error {
@@ -74,56 +84,4 @@ func (c *Client) checkTruncation(ctx context.Context, stream string, number int6
 			"appended later: pass at most %d", last, number, last+1)
 	}
 	return nil
-}
-
-// Undelete restores a soft-deleted stream with those of its events that have not been scavenged. The metadata that it
-// had before the delete is not restored. Undelete does nothing if the metadata that it reads does not show a soft
-// delete. Without [RequireLeader] it reads the connected node's copy, which may not have a recent delete yet.
-//
-// The ACL is lost too, so the events become readable for all whom the default ACL allows. Setting the ACL first does
-// not help, because that recreates the stream without them. To restore a protected stream, call SetMetadata twice with
-// its ACL instead: first with [Any], and then with the Last of that result plus 1.
-//
-// It makes two writes, and a failure between them leaves the stream truncated. The error then says how to finish.
-func (c *Client) Undelete(ctx context.Context, stream string, opts ...CallOption) error {
-	op := c.newOperation("undelete", stream, opts, checkMetadataOf(stream))
-	return op.do(ctx, func(o callOptions) error { return c.undelete(ctx, stream, o) })
-}
-
-func (c *Client) undelete(ctx context.Context, stream string, o callOptions) error {
-	// Undelete takes two metadata writes. This first one recreates the stream, but the old events stay hidden.
-	deleted := false
-	m, err := c.changeMetadata(ctx, stream, o, func(m *StreamMetadata) (bool, error) {
-		deleted = m.SoftDeleted()
-		m.TruncateBefore = 0
-		return deleted, nil
-	})
-	if deleted && MaybeApplied(err) {
-		return unfinishedUndelete(err)
-	}
-	if err != nil || !deleted {
-		return err
-	}
-
-	// Write our metadata a second time, to make the old events visible. The server reacted to our first write by adding
-	// metadata that hides them, which is why we expect the version to be one higher.
-	_, err = c.SetMetadata(ctx, stream, m.Version+1, m, o)
-	if errors.Is(err, ErrWrongExpectedVersion) && !MaybeApplied(err) {
-		return nil // another client has written newer metadata, so leave it in place
-	}
-	return unfinishedUndelete(err)
-}
-
-// unfinishedUndelete extends err with advice on how to finish an Undelete that failed halfway. The old events may still
-// be hidden then. The advice names SetMetadata, because Client.TruncateBefore can only hide more events.
-// It returns nil if err is nil.
-func unfinishedUndelete(err error) error {
-	var op *OpError
-	if !errors.As(err, &op) {
-		return err
-	}
-	advised := *op
-	advised.Err = fmt.Errorf("%w; call Undelete again, and if the events stay hidden, "+
-		"call SetMetadata with the stream's Metadata and its field TruncateBefore set to 0", op.Err)
-	return &advised
 }

@@ -1,6 +1,7 @@
 package client_test
 
 import (
+	"encoding/json"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -56,7 +57,7 @@ func (g *guarded) metadata(stream string) eventstore.StreamMetadata {
 	return m
 }
 
-// Delete is refused for exactly the ACLs that a blind SetMetadata keeps.
+// Delete is refused for exactly the ACLs that a blind SetMetadata keeps, or refuses to decide on.
 func TestOnlyAnACLThatProtectsStays(t *testing.T) {
 	const (
 		onlyHR  = `{"$acl":{"$r":"hr","$w":"hr","$d":"hr","$mr":"hr","$mw":"hr"}}`
@@ -73,6 +74,7 @@ func TestOnlyAnACLThatProtectsStays(t *testing.T) {
 			stream, metadata string
 			defaults         settings
 			isAda, protects  bool
+			isUnknown        bool
 		}{
 			{stream: "open defaults", metadata: onlyHR, protects: true},
 			{stream: "open defaults, as a user", metadata: onlyHR, isAda: true, protects: true},
@@ -87,9 +89,11 @@ func TestOnlyAnACLThatProtectsStays(t *testing.T) {
 			{stream: "ignored by servers", metadata: `{"$acl":{"$r":"hr"},"$maxCount":"3"}`},
 			{stream: "equal defaults", metadata: onlyHR, defaults: settings{UserStreams: all("hr")}},
 			{stream: "closed defaults", metadata: onlyHR, defaults: settings{UserStreams: all(nothing)}},
-			{stream: "closed defaults, as a user", metadata: onlyHR, defaults: settings{UserStreams: all(nothing)}, isAda: true},
 			{stream: "$system", metadata: onlyHR},
-			{stream: "$system, as a user", metadata: onlyHR, isAda: true},
+
+			{stream: "closed defaults, as a user", metadata: onlyHR, defaults: settings{UserStreams: all(nothing)}, isAda: true, isUnknown: true},
+			{stream: "other defaults, as a user", metadata: onlyHR, defaults: settings{UserStreams: all("sales")}, isAda: true, isUnknown: true},
+			{stream: "$system, as a user", metadata: onlyHR, isAda: true, isUnknown: true},
 		} {
 			require.NoError(t, g.SetSystemSettings(t.Context(), settings{}))
 			require.NoError(t, g.SetSystemSettings(t.Context(), tt.defaults))
@@ -100,13 +104,20 @@ func TestOnlyAnACLThatProtectsStays(t *testing.T) {
 
 			g.fill(tt.stream, tt.metadata)
 			_, err := g.SetMetadata(t.Context(), tt.stream, eventstore.Any, eventstore.StreamMetadata{MaxCount: 9}, user)
+			if tt.isUnknown {
+				require.ErrorIs(t, err, eventstore.ErrArgument, tt.stream)
+				require.Regexp(t, "to keep the ACL, .*; to remove it, ", err.Error())
+				stored := g.metadata(tt.stream)
+				require.JSONEq(t, onlyHR, string(stored.Raw))
+				_, err = g.SetMetadata(t.Context(), tt.stream, stored.Version, eventstore.StreamMetadata{MaxCount: 9}, user)
+			}
 			require.NoError(t, err, tt.stream)
 			require.Equal(t, tt.protects, g.metadata(tt.stream).ACL != nil, tt.stream)
 			require.EqualValues(t, 9, g.metadata(tt.stream).MaxCount, tt.stream)
 
 			g.fill(tt.stream, tt.metadata)
 			_, err = g.Delete(t.Context(), tt.stream, eventstore.Any, user)
-			if tt.protects {
+			if tt.protects || tt.isUnknown {
 				require.ErrorIs(t, err, eventstore.ErrArgument, tt.stream)
 				require.False(t, eventstore.MaybeApplied(err))
 				require.Len(t, visible(t, g.Client, tt.stream), 6, tt.stream)
@@ -135,19 +146,63 @@ func TestBlindMetadataUncoversOnlyWhatTheCallerHasSeen(t *testing.T) {
 			change   func(stored metadata) metadata
 			want     string
 		}{
-			"Any":             {eventstore.Any, func(metadata) metadata { return metadata{MaxCount: 9} }, `{"$maxCount":9,"$tb":2,"$acl":{"$r":"hr"}}`},
-			"StreamExists":    {eventstore.StreamExists, func(metadata) metadata { return metadata{MaxCount: 9} }, `{"$maxCount":9,"$tb":2,"$acl":{"$r":"hr"}}`},
-			"another ACL":     {eventstore.Any, func(metadata) metadata { return metadata{ACL: &eventstore.ACL{}} }, `{"$tb":2,"$acl":{}}`},
-			"another stream":  {eventstore.Any, func(metadata) metadata { return g.metadata("template") }, `{"$maxCount":9,"$tb":2,"$acl":{"$r":"hr"}}`},
-			"a changed read":  {eventstore.Any, uncovered, `{"$maxCount":9}`},
-			"a zero value":    {eventstore.Any, func(metadata) metadata { return metadata{} }, `{}`},
-			"a named version": {0, func(metadata) metadata { return metadata{MaxCount: 9} }, `{"$maxCount":9}`},
+			"Any":                             {eventstore.Any, func(metadata) metadata { return metadata{MaxCount: 9} }, `{"$maxCount":9,"$tb":2,"$acl":{"$r":"hr"}}`},
+			"StreamExists":                    {eventstore.StreamExists, func(metadata) metadata { return metadata{MaxCount: 9} }, `{"$maxCount":9,"$tb":2,"$acl":{"$r":"hr"}}`},
+			"another ACL":                     {eventstore.Any, func(metadata) metadata { return metadata{ACL: &eventstore.ACL{}} }, `{"$tb":2,"$acl":{}}`},
+			"another stream":                  {eventstore.Any, func(metadata) metadata { return g.metadata("template") }, `{"$maxCount":9,"$tb":2,"$acl":{"$r":"hr"}}`},
+			"a changed read":                  {eventstore.Any, uncovered, `{"$maxCount":9}`},
+			"an emptied read":                 {eventstore.Any, func(m metadata) metadata { return metadata{Raw: m.Raw} }, `{}`},
+			"a zero value at a named version": {0, func(metadata) metadata { return metadata{} }, `{}`},
+			"a named version":                 {0, func(metadata) metadata { return metadata{MaxCount: 9} }, `{"$maxCount":9}`},
 		} {
 			g.fill(stream, covered)
 			_, err := g.SetMetadata(t.Context(), stream, tt.expected, tt.change(g.metadata(stream)))
 			require.NoError(t, err, stream)
 			require.JSONEq(t, tt.want, string(g.metadata(stream).Raw), stream)
 		}
+	})
+}
+
+func TestEmptyMetadataIsRefusedWhereItWouldUncoverEvents(t *testing.T) {
+	onGuardedServers(t, func(t *testing.T, g *guarded) {
+		for stored, isRefused := range map[string]bool{
+			`{"$tb":2}`:                    true,
+			`{"$acl":{"$r":"hr"}}`:         true,
+			`{"$acl":{"$r":"$all"}}`:       false,
+			`{"$maxAge":60}`:               false,
+			`{"$tb":2,"$maxCount":"many"}`: false, // servers ignore it
+		} {
+			for _, expected := range []eventstore.ExpectedVersion{eventstore.Any, eventstore.StreamExists} {
+				g.fill(stored, stored)
+				empty := eventstore.StreamMetadata{Custom: map[string]json.RawMessage{}}
+
+				_, err := g.SetMetadata(t.Context(), stored, expected, empty)
+
+				if isRefused {
+					require.ErrorIs(t, err, eventstore.ErrArgument, stored)
+					require.Equal(t, stored, string(g.metadata(stored).Raw))
+					continue
+				}
+				require.NoError(t, err, stored)
+				require.Equal(t, "{}", string(g.metadata(stored).Raw))
+			}
+		}
+	})
+}
+
+func TestHardDeletedSettingsAreNoSettings(t *testing.T) {
+	onGuardedServers(t, func(t *testing.T, g *guarded) {
+		require.NoError(t, g.SetSystemSettings(t.Context(), eventstore.SystemSettings{UserStreams: &eventstore.ACL{}}))
+		require.NoError(t, errorOf(g.HardDelete(t.Context(), "$settings", eventstore.Any)))
+		g.fill("salary", `{"$acl":{"$r":"hr"}}`)
+
+		settings, err := g.SystemSettings(t.Context())
+		require.NoError(t, err)
+		require.Zero(t, settings)
+
+		require.ErrorIs(t, errorOf(g.Delete(t.Context(), "salary", eventstore.Any)), eventstore.ErrArgument)
+		require.NoError(t, errorOf(g.SetMetadata(t.Context(), "salary", eventstore.Any, eventstore.StreamMetadata{MaxCount: 9})))
+		require.NotNil(t, g.metadata("salary").ACL)
 	})
 }
 
