@@ -120,6 +120,7 @@ func (c *Call) finishAsync(err error) {
 func (c *Call) publish(err error) {
 	// Stop counting the call as in flight right away, because its caller may never collect the result.
 	if c.write != nil {
+		c.write.settleDoubt(err)
 		c.t.LeaveWrite(c.write.Size, false)
 		c.t.Dismiss()
 	} else {

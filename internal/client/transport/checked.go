@@ -8,6 +8,7 @@ import (
 
 	"github.com/cenkalti/backoff/v4"
 
+	"github.com/goeventstore/eventstore/conn"
 	"github.com/goeventstore/eventstore/internal/base/pause"
 	"github.com/goeventstore/eventstore/messages"
 )
@@ -24,6 +25,8 @@ type Checked struct {
 	Look func(last error) (Finding, error)
 	// IsGuarded says that an expected version makes the server reject a repeat, which is then sent even if Look fails.
 	IsGuarded bool
+	// IsApplied is optional. It is called before the first attempt, to look for the effect of an earlier call.
+	IsApplied func() (bool, error)
 }
 
 // Finding is the result of Checked.Look.
@@ -45,7 +48,11 @@ func (t *Transport) DoChecked(ctx context.Context, c *Checked) Failure {
 	retryBackoff := t.Backoff()
 
 	for connection := AnyConnection; ; {
-		f = t.attempt(ctx, c, connection, f)
+		if f.Attempts == 0 && c.IsApplied != nil {
+			f = t.attemptUnlessApplied(ctx, c)
+		} else {
+			f = t.attempt(ctx, c, connection, f)
+		}
 		if !f.Unknown || ctx.Err() != nil || errors.Is(f.Err, ErrClosed) || errors.Is(f.Err, ErrRetriesExhausted) {
 			return f
 		}
@@ -85,6 +92,23 @@ func awaitStep(ctx context.Context, next step, retryBackoff backoff.BackOff) err
 		return cmp.Or(ctx.Err(), ErrRetriesExhausted)
 	}
 	return nil
+}
+
+// attemptUnlessApplied makes the first attempt, on the connection on which c.IsApplied has found nothing.
+func (t *Transport) attemptUnlessApplied(ctx context.Context, c *Checked) Failure {
+	for {
+		connection := t.Connection()
+		isApplied, err := c.IsApplied()
+		if isApplied || err != nil {
+			return Failure{Err: err}
+		}
+
+		f := t.attempt(ctx, c, connection, Failure{})
+		hasMoved := f.Attempts == 0 && errors.Is(f.Err, conn.ErrLost) && connection != t.Connection()
+		if !hasMoved {
+			return f
+		}
+	}
 }
 
 // attempt sends the request on the given connection. If that fails, the result includes the earlier attempts.

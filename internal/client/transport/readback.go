@@ -12,6 +12,7 @@ func (w *Write) Do(ctx context.Context) error {
 	if w.mayConflictWithItself(err) {
 		w.readBack(ctx)
 	}
+	w.settleDoubt(err)
 	return err
 }
 
