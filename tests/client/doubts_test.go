@@ -39,7 +39,7 @@ func (c lossyConn) Write(p []byte) (int, error) {
 	return c.Conn.Write(p)
 }
 
-// appendWay appends events to the stream "s" with Any, and returns the number of the last one.
+// appendWay appends events to the stream "s" with Any or StreamExists.
 type appendWay func(ctx context.Context, c *eventstore.Client, events []eventstore.EventData) (eventstore.WriteResult, error)
 
 var appendWays = map[string]appendWay{
