@@ -79,8 +79,10 @@ func failInDoubt(t *testing.T, opts []eventstoretest.Option, way appendWay, even
 		}
 		return lossyConn{c, &losesReplies, &losesRequests}, nil
 	}
-	c := nodes.Client(t, eventstore.WithLogger(slog.New(slog.DiscardHandler)), eventstore.WithDialer(dial))
-	require.NoError(t, errorOf(c.Append(t.Context(), "s", eventstore.Any, numbered(1))))
+	quiet := eventstore.WithLogger(slog.New(slog.DiscardHandler))
+	c := nodes.Client(t, quiet, eventstore.WithDialer(dial))
+	require.NoError(t, errorOf(c.SetRawMetadata(t.Context(), "s", eventstore.NoStream, []byte("{}"))))
+	require.NoError(t, errorOf(way(t.Context(), c, numbered(1))))
 
 	losesReplies.Store(true)
 	losesRequests.Store(!isStored)
@@ -88,6 +90,7 @@ func failInDoubt(t *testing.T, opts []eventstoretest.Option, way appendWay, even
 	defer cancel()
 	_, err := way(short, c, events)
 	require.True(t, eventstore.MaybeApplied(err), err)
+	require.Equal(t, isStored, len(visible(t, nodes.Client(t, quiet), "s")) > 1)
 
 	nodes.Kill(nodes.Leader())
 	losesReplies.Store(false)
@@ -124,6 +127,9 @@ func TestAProgramsRepeatOfAnAppendInDoubtIsStoredOnce(t *testing.T) {
 						require.NoError(t, err)
 						require.EqualValues(t, 2, written.Last)
 						require.Equal(t, []int64{0, 1, 2}, visible(t, d.Client, "s"))
+						if tt.isStored {
+							require.EqualValues(t, -1, written.Position.Commit, "the client has found the events itself")
+						}
 					})
 				}
 			})
