@@ -93,6 +93,8 @@ var closedChannel = func() <-chan struct{} {
 
 // finishAsync completes an async call with err. The call stops counting as in flight, and a goroutine that waits for it
 // is woken. If several goroutines try to complete the call, only the first has an effect.
+//
+//nolint:contextcheck,nolintlint // the read after a conflict has the context of the call
 func (c *Call) finishAsync(err error) {
 	previous := c.async.state.Or(claimed)
 	if previous&claimed != 0 {
