@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"log/slog"
 	"slices"
-	"strings"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -31,7 +30,7 @@ func countInPlace(counts itemCounts, e typed.Event[string]) itemCounts {
 	return counts
 }
 
-func TestAFoldInPlaceIsLoggedOnceAndExact(t *testing.T) {
+func TestAFoldInPlaceIsExact(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var log locked.Text
 		handler := slog.NewTextHandler(&log, &slog.HandlerOptions{Level: slog.LevelWarn})
@@ -60,7 +59,6 @@ func TestAFoldInPlaceIsLoggedOnceAndExact(t *testing.T) {
 
 		writer, reader := newProcess(), newProcess()
 		addPen(writer, 0)
-		results = nil // the next call changes this state, before the store can know
 		_, err := reader.State(t.Context(), "7")
 		require.NoError(t, err)
 		for request := range 10 {
@@ -79,9 +77,8 @@ func TestAFoldInPlaceIsLoggedOnceAndExact(t *testing.T) {
 			require.NoError(t, err)
 			require.Equal(t, itemCounts{"pen": 30}, state)
 		}
-		require.Empty(t, reader.Scopes())
-		require.Equal(t, 2, strings.Count(log.String(), "Fold has changed its argument"))
-		require.Equal(t, 2, strings.Count(log.String(), "\n"))
+		require.Equal(t, []string{"7"}, reader.Scopes())
+		require.Empty(t, log.String())
 
 		last, err := client.LastEvent(t.Context(), "carts-7")
 		require.NoError(t, err)
@@ -90,7 +87,7 @@ func TestAFoldInPlaceIsLoggedOnceAndExact(t *testing.T) {
 			State itemCounts
 		}
 		require.NoError(t, last.Event.Decode(&snapshot))
-		require.Greater(t, snapshot.Event, 20, "snapshots go on")
+		require.Greater(t, snapshot.Event, 10, "the callers of one round save theirs in any order")
 		require.Equal(t, itemCounts{"pen": snapshot.Event + 1}, snapshot.State)
 	})
 }

@@ -60,12 +60,10 @@ func (s *scopes) stateAt(ctx context.Context, scope string, known *scopeState, u
 		span := engine.Span{Until: until, Gaps: s.cfg.AllowTruncated && source != fromAllEvents}
 		p, err := s.advance(ctx, scope, start, span)
 
-		// These very events may have shown that the program changes shared states.
-		isCorrupted := source == fromCache && !s.cache.MayUse(engine.Unchecked, engine.ToContinue)
 		// Someone may just have recreated the stream: our first read found it deleted, but this one found events.
 		onlyLookedDeleted := source == fromRecreation && start.isDeleted && errors.Is(err, engine.ErrOtherEvents)
 		isBadStart := source < fromRecreation && engine.IsBadStart(err) && !errors.Is(err, eventstore.ErrHistoryChanged)
-		if isCorrupted || onlyLookedDeleted || isBadStart {
+		if onlyLookedDeleted || isBadStart {
 			continue
 		}
 
@@ -85,9 +83,7 @@ func (s *scopes) startOf(
 ) (start *scopeState, err error) {
 	switch source {
 	case fromCache:
-		if known != nil && s.mayUse(known, engine.Unchecked, engine.ToContinue) {
-			start = known
-		}
+		start = known
 	case fromSnapshot:
 		*found, err = s.loadSnapshot(ctx, scope)
 		start = found.stateIf(engine.ToContinue, engine.Usable)
@@ -133,8 +129,7 @@ func (s *scopes) advance(ctx context.Context, scope string, from *scopeState, sp
 		}
 		p.isPartial = p.isPartial || decoded < len(events)
 
-		mayBeDamaged := s.cache.Purity.IsBroken() // the read may have begun with a cached state
-		if halftime.Take(ctx) && !mayBeDamaged {
+		if halftime.Take(ctx) {
 			part := p.copy()
 			part.Expiry = part.Expiry.And(trace.Expiry())
 			s.saveSnapshot(ctx, scope, &part)

@@ -1,8 +1,6 @@
 package atomicstore
 
 import (
-	"cmp"
-	"log/slog"
 	"sync/atomic"
 
 	"github.com/goeventstore/eventstore/internal/app/engine"
@@ -14,8 +12,8 @@ import (
 type scopeState struct {
 	engine.Entry
 	state     any
-	ownsState bool              // false if the state's memory may be shared, so it may need a defensive copy
-	seal      *guard.Seal       // shows whether the state was changed after it was shared; may be nil
+	ownsState bool // false if the state's memory may be shared, so it may need a defensive copy
+	notes     *guard.Notes
 	isDeleted bool              // the stream was deleted, and has no new event yet
 	isPartial bool              // an event was skipped or could not be decoded
 	progress  *snapshotProgress // tracks when the next snapshot is due; shared by all copies of this state
@@ -56,10 +54,8 @@ func (p *scopeState) asEarlier() *scopeState {
 func (s *scopes) addNew(p *scopeState, events []typed.Event[any]) {
 	for _, e := range events {
 		s.add(p, e, true)
-		// The state may have kept a slice or a map of the event, which the caller gets too, and a retry needs
-		// unchanged.
-		if s.guard != nil && guard.HasReferences(e.Value) {
-			s.detach(p, e.Original().Stream)
+		if s.guard != nil && !p.ownsState { // it may have kept a part of the event, which the caller gets too
+			p.state, p.ownsState = s.guard.Copy(p.state, p.notes), true
 		}
 	}
 }
@@ -75,37 +71,14 @@ func (s *scopes) add(p *scopeState, e typed.Event[any], isNew bool) {
 	if s.guard == nil {
 		p.state = s.fold(p.state, e)
 	} else {
-		s.foldGuarded(p, e, isNew)
+		step := guard.Step{State: p.state, Notes: p.notes, IsOwn: p.ownsState, Event: e.Value, IsAlone: !isNew}
+		step = s.guard.Apply(step, func(state, event any) any {
+			own := e
+			own.Value = event
+			return s.fold(state, own)
+		})
+		p.state, p.notes, p.ownsState = step.State, step.Notes, step.IsOwn
 	}
 	p.isDeleted = false
 	p.Include(e.Original())
-}
-
-func (s *scopes) foldGuarded(p *scopeState, e typed.Event[any], isNew bool) {
-	if !p.ownsState {
-		s.detach(p, e.Original().Stream)
-	}
-	step := guard.Step{Stream: e.Original().Stream, EventType: cmp.Or(e.Event, e.Link).Type, IsNew: isNew}
-	s.guard.Apply(step, p.state, func() any {
-		p.state = s.fold(p.state, e)
-		return p.state
-	})
-}
-
-// detach gives p a state that Fold can continue without an effect on others.
-func (s *scopes) detach(p *scopeState, stream string) {
-	p.state = s.guard.ForEvolve(p.state, p.seal)
-	p.seal = s.guard.NewSeal(stream)
-	p.ownsState = true
-}
-
-// mayUse asks engine.Judge about a cached state.
-func (s *scopes) mayUse(p *scopeState, event engine.Evidence, purpose engine.Purpose) bool {
-	p.seal.Check(p.state)
-	return s.cache.MayUse(event, purpose)
-}
-
-func (s *scopes) logChange(err error) {
-	s.logger().Error("an atomic store no longer caches its states, and its earlier snapshots may be wrong",
-		slog.String("category", s.cfg.Category), slog.Any("err", err))
 }

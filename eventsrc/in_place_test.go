@@ -83,8 +83,7 @@ func (b *baskets) isExact(s eventsrc.State[basket], err error) {
 	}
 }
 
-// Each call gives exact values, whether it is the one that notices the change or a later one.
-func TestAnEvolveInPlaceIsLoggedOnceAndExact(t *testing.T) {
+func TestAnEvolveInPlaceIsExact(t *testing.T) {
 	calls := map[string]func(*baskets){
 		"Update": func(b *baskets) { b.isExact(b.Update(b.t.Context(), "7", addItem("pen"))) },
 		"Update with a conflict": func(b *baskets) {
@@ -130,15 +129,13 @@ func TestAnEvolveInPlaceIsLoggedOnceAndExact(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				b := newBaskets(t, eventsrc.Memory(), eventsrc.ViewConfig[string, basket]{Snapshots: eventsrc.MemorySnapshots(), SnapshotEvery: 3})
 				first(b)
-				require.Contains(t, b.log.String(), `Evolve has changed its argument of type eventsrc_test.basket in place, for an event of type \"added\"`)
 				for _, later := range calls {
 					time.Sleep(time.Second)
 					earlier, err := b.Get(t.Context(), "7")
 					later(b)
 					b.isExact(earlier, err)
 				}
-				require.Equal(t, 1, strings.Count(b.log.String(), "\n"))
-				require.Contains(t, b.log.String(), "level=ERROR")
+				require.Empty(t, b.log.String())
 				snapshot, err := b.Get(t.Context(), "7", eventsrc.Stored())
 				b.isExact(snapshot, err)
 				require.Greater(t, snapshot.Sequence, int64(6), "snapshots go on")
@@ -203,7 +200,7 @@ func TestAnOpenFollowSurvivesAnEvolveInPlace(t *testing.T) {
 	}
 }
 
-func TestAnEvolveStateInPlaceIsNoticedForEachKey(t *testing.T) {
+func TestAnEvolveStateInPlaceIsExactForEachKey(t *testing.T) {
 	var log locked.Text
 	view := eventsrc.NewView(eventsrc.NewStream(eventsrc.Memory(), "basket", itemEvents), eventsrc.ViewConfig[string, *int]{
 		EvolveState: func(_ string, s eventsrc.State[*int], _ typed.Event[string]) eventsrc.State[*int] {
@@ -222,17 +219,19 @@ func TestAnEvolveStateInPlaceIsNoticedForEachKey(t *testing.T) {
 		require.NoError(t, err)
 		require.Equal(t, i+1, *s.Value)
 	}
-	require.Contains(t, log.String(), "EvolveState has changed its argument")
+	require.Empty(t, log.String())
 }
 
 func TestGivenChecksEveryCallOfEvolve(t *testing.T) {
-	view := eventsrc.NewView(eventsrc.NewStream(eventsrc.Memory(), "basket", itemEvents), eventsrc.ViewConfig[string, basket]{Evolve: addInPlace})
+	view := eventsrc.NewView(eventsrc.NewStream(eventsrc.Memory(), "basket", itemEvents), eventsrc.ViewConfig[string, basket]{
+		Evolve: addInPlace, Immutable: true,
+	})
 	decide := func(eventsrc.State[basket]) ([]string, error) { return nil, errors.New("rejected") }
 	past := strings.Fields(strings.Repeat("book ", 900))
 	_, err := view.Given(t.Context(), "7", past, decide)
 	require.EqualError(t, err, "rejected")
 	_, err = view.Given(t.Context(), "7", append(past, "pen"), decide)
-	require.ErrorContains(t, err, "Evolve has changed its argument")
+	require.ErrorContains(t, err, "the value is not Immutable")
 }
 
 // BenchmarkLoad builds a value from its events in a new view, so the checks of Evolve count.

@@ -40,7 +40,7 @@ func (v *viewCore) History(ctx context.Context, key string, from eventstore.Chec
 				return true
 			}
 			stopped = it.renew(ctx, en)
-			return stopped == nil && yield(v.resultInSeries(en, key), nil)
+			return stopped == nil && yield(v.result(en, key), nil)
 		}})
 		if err := cmp.Or(err, stopped); err != nil {
 			yield(noState(), v.wrapError("read the history of", key, err))
@@ -53,7 +53,7 @@ func (v *viewCore) History(ctx context.Context, key string, from eventstore.Chec
 func (v *viewCore) startEntry(ctx context.Context, key string, first int64) (*entry, int64, error) {
 	streamKey := v.streamKey(key)
 	entryAt := func(number int64) (*entry, error) {
-		return v.checked(key, func() (*entry, error) { return v.entryAt(ctx, streamKey, number) })
+		return v.entryAt(ctx, streamKey, number)
 	}
 
 	isTruncated := false
@@ -139,18 +139,14 @@ func (v *viewCore) Follow(ctx context.Context, key string, from eventstore.Check
 				return
 			}
 
-			// Skip the event if applying it could corrupt memory that other goroutines use. Nothing is lost, because we
-			// then reload the state from the storage before we yield it.
-			if !it.mayBeCorrupt() {
-				v.add(en, streamKey, e)
-			}
+			v.add(en, streamKey, e)
 			if en.Last >= first && v.affectsKey(e, key) {
 				// Reload the state if it may be corrupt, or may contain personal data that has since been erased.
 				if err := it.renew(ctx, en); err != nil {
 					yield(noState(), v.wrapError("follow", key, err))
 					return
 				}
-				if !yield(v.resultInSeries(en, key), nil) {
+				if !yield(v.result(en, key), nil) {
 					return
 				}
 			}
@@ -161,20 +157,15 @@ func (v *viewCore) Follow(ctx context.Context, key string, from eventstore.Check
 // iteration serves one History or Follow call, which keeps a state in memory and applies events to it one by one. It
 // detects when that state must be reloaded, for example because personal data in it has been erased.
 type iteration struct {
-	view     *viewCore
-	key      string         // the ID part of the stream's name, such as "42" for "order-42"
-	trace    *erasure.Trace // the keys that decrypted personal data in the state; deleting a key erases that data
-	isShared bool           // true if the state that we are building may share maps or slices with the cache
+	view  *viewCore
+	key   string         // the ID part of the stream's name, such as "42" for "order-42"
+	trace *erasure.Trace // the keys that decrypted personal data in the state; deleting a key erases that data
 }
 
 func (v *viewCore) startIteration(ctx context.Context, key string) (context.Context, *iteration) {
 	ctx, trace := erasure.Begin(ctx)
-	return ctx, &iteration{view: v, key: key, trace: trace, isShared: !v.changesInPlace()}
+	return ctx, &iteration{view: v, key: key, trace: trace}
 }
-
-// mayBeCorrupt reports whether other goroutines may have overwritten parts of our state. That can happen if the state
-// shares memory with the cache, and we have caught the application's event handler modifying states in place.
-func (it *iteration) mayBeCorrupt() bool { return it.isShared && it.view.changesInPlace() }
 
 // renew reloads a state from the storage if it may be corrupt, or may hold personal data that has since been erased.
 func (it *iteration) renew(ctx context.Context, en *entry) error {
@@ -182,11 +173,10 @@ func (it *iteration) renew(ctx context.Context, en *entry) error {
 	if err != nil {
 		return err
 	}
-	if isValid && !it.mayBeCorrupt() {
+	if isValid {
 		return nil
 	}
 
-	it.isShared = false
 	again, err := it.view.load(ctx, it.key, it.view.spanUntil(en.Last))
 	if err != nil {
 		return err

@@ -23,9 +23,6 @@ func (v *viewCore) snapshotOf(key string, en *entry) (Snapshot, error) {
 	if en.Expiry != nil {
 		return Snapshot{}, errPersonal
 	}
-	if err := v.checkAllSeals(en); err != nil {
-		return Snapshot{}, err
-	}
 
 	s := Snapshot{Sequence: en.Last, Event: en.ID, Time: en.time, Version: v.labels.value, Values: make(map[string]SnapshotValue)}
 	var failed error
@@ -114,7 +111,6 @@ func (v *viewCore) restore(key string, s Snapshot) (*entry, error) {
 				return nil, err
 			}
 			state = state.With(value)
-			state.seal = v.guard.NewSeal(en.name)
 		}
 		if v.cfg.Keys == nil {
 			en.one = state

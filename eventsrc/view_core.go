@@ -8,7 +8,6 @@ import (
 	"log/slog"
 	"reflect"
 	"strings"
-	"sync/atomic"
 	"time"
 
 	"github.com/goeventstore/eventstore/internal/app/engine"
@@ -27,8 +26,6 @@ type viewCore struct {
 	tail      int64  // how many of the last events determine the value; 0 means all
 	labels    labels // set only with ViewConfig.Snapshots
 	outage    outage
-	// yielded counts the states that iterators have returned. Only the first ones get a slow check for mutation.
-	yielded atomic.Int64
 }
 
 func newView(of anyStream, valueType reflect.Type, cfg ViewConfig[any, any]) anyView {
@@ -74,7 +71,7 @@ func newView(of anyStream, valueType reflect.Type, cfg ViewConfig[any, any]) any
 
 	v := &viewCore{stream: stream, cfg: cfg, valueType: valueType}
 	v.cache = engine.Cache[*entry]{MaxBytes: cfg.CacheBytes, MaxWeight: cfg.CacheSize, Weight: func(*entry) int { return 1 }}
-	v.setGuard(guard.New(valueType, cfg.Clone, guard.NewPurity(valueType, v.evolveName(), false, v.logChange)))
+	v.guard = guard.New(valueType, cfg.Clone, cfg.Immutable)
 
 	if cfg.Snapshots != nil {
 		var err error
@@ -97,18 +94,6 @@ func newView(of anyStream, valueType reflect.Type, cfg ViewConfig[any, any]) any
 	stream.engine.Requests.RaiseLimit(cfg.CacheBytes)
 	stream.engine.AllRequests.RaiseLimit(cfg.CacheBytes)
 	return v
-}
-
-func (v *viewCore) evolveName() string {
-	if v.cfg.EvolveState != nil {
-		return "EvolveState"
-	}
-	return "Evolve"
-}
-
-func (v *viewCore) logChange(err error) {
-	v.cfg.Logger.Error("a view no longer caches its values, and its earlier snapshots may be wrong", slog.String("view", v.cfg.Name),
-		slog.String("category", v.stream.category), slog.Any("err", err))
 }
 
 func (v *viewCore) streamKey(key string) string {

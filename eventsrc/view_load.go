@@ -59,16 +59,10 @@ func (v *viewCore) entryAt(ctx context.Context, streamKey string, number int64) 
 
 // continueFrom is advance for a cached state. The error is engine.ErrOtherEvents if that is nil or may not be used.
 func (v *viewCore) continueFrom(ctx context.Context, streamKey string, known *entry, s span) (*entry, error) {
-	mayContinue := func() bool { return known != nil && v.cache.MayUse(engine.Unchecked, engine.ToContinue) }
-	if !mayContinue() {
+	if known == nil {
 		return nil, engine.ErrOtherEvents
 	}
-
-	next, err := v.advance(ctx, streamKey, known, s)
-	if !mayContinue() { // these very events have shown that the program changes shared states
-		return nil, engine.ErrOtherEvents
-	}
-	return next, err
+	return v.advance(ctx, streamKey, known, s)
 }
 
 // load computes an entry without the cache: from a snapshot and the events after it, or else from all events.

@@ -38,7 +38,6 @@ func TestWhichStateMayBeUsed(t *testing.T) {
 		"from before a reconnect":  {state{Event: engine.Unchecked}, verdicts{no, no, yes}},
 		"of deleted events":        {state{Event: engine.Gone}, verdicts{no, no, no}},
 		"of events that were lost": {state{Event: engine.Contradicted}, verdicts{no, no, no}},
-		"changed by the program":   {state{Event: engine.Confirmed, IsChanged: true}, verdicts{no, no, no}},
 	} {
 		check([]engine.Purpose{engine.ToAppend, engine.ToAnswer, engine.ToContinue}, "a cached state, "+name, row.state, row.want)
 	}

@@ -9,7 +9,6 @@ type Candidate struct {
 	Code   Code
 	Event  Evidence
 
-	IsChanged  bool // the program has changed a shared state in place, so this one may be damaged
 	IsPersonal bool // it may have personal data in plaintext, which an erasure has not reached
 	IsPartial  bool // the code that built it has left out events that it could not decode
 }
@@ -75,7 +74,7 @@ const (
 // Judge decides whether a state may be used for a purpose.
 func Judge(c Candidate, purpose Purpose) Verdict {
 	switch {
-	case c.IsChanged, c.Code == OtherVersion, c.Event == Contradicted:
+	case c.Code == OtherVersion, c.Event == Contradicted:
 		return Refused
 	case c.Event == Gone && purpose != ToShow:
 		return Refused
@@ -122,5 +121,5 @@ func usableIf(isUsable bool) Verdict {
 
 // MayUse asks Judge about a state of the cache.
 func (c *Cache[S]) MayUse(event Evidence, purpose Purpose) bool {
-	return Judge(Candidate{Event: event, IsChanged: c.Purity.IsBroken()}, purpose) == Usable
+	return Judge(Candidate{Event: event}, purpose) == Usable
 }

@@ -6,10 +6,10 @@ import (
 	"github.com/goeventstore/eventstore/internal/base/jsonshape"
 )
 
-// Clipped returns a value whose slices have no spare capacity, so that append copies them. Otherwise two callers that
+// clipped returns a value whose slices have no spare capacity, so that append copies them. Otherwise two callers that
 // start from the same state would write to the same array element. Slices behind a pointer, a map or another slice are
 // in shared memory, so they stay as they are.
-func Clipped(value any) any {
+func clipped(value any) any {
 	clip(reflect.ValueOf(&value).Elem())
 	return value
 }
@@ -22,7 +22,7 @@ func clip(v reflect.Value) {
 		for _, i := range shapeOf(v.Type()).fields {
 			clip(jsonshape.Field(v, i))
 		}
-	case kind == reflect.Array && canBeShared(v.Type().Elem()):
+	case kind == reflect.Array && len(planOf(v.Type()).refs) > 0:
 		for i := range v.Len() {
 			clip(v.Index(i))
 		}
