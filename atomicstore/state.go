@@ -63,7 +63,7 @@ func (s *scopes) addNew(p *scopeState, events []typed.Event[any]) {
 // add updates the state p in place with the next event, so p must not be shared with other goroutines. The isNew flag
 // marks an event that is not stored yet.
 func (s *scopes) add(p *scopeState, e typed.Event[any], isNew bool) {
-	if s.window > 0 && p.earlierStates.IsDue(p.Last) {
+	if s.isFolded && p.earlierStates.IsDue(p.Last) {
 		p.earlierStates.Add(p.asEarlier())
 		p.ownsState = false // the two share their memory
 	}

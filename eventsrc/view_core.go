@@ -92,7 +92,6 @@ func newView(of anyStream, valueType reflect.Type, cfg ViewConfig[any, any]) any
 	}
 	stream.views = append(stream.views, v)
 	stream.engine.Requests.RaiseLimit(cfg.CacheBytes)
-	stream.engine.AllRequests.RaiseLimit(cfg.CacheBytes)
 	return v
 }
 
