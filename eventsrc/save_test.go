@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"regexp"
 	"testing"
 
 	"github.com/google/uuid"
@@ -64,14 +65,10 @@ func TestSaveStoresAllOperationsInOneAppend(t *testing.T) {
 			`{"by": "Eve", "try": 1}`,
 			fmt.Sprintf(`{"$causationId": %q, "$correlationId": %[1]q}`, cause.Event.ID),
 			fmt.Sprintf(`{"$causationId": %q, "$correlationId": %[1]q}`, cause.Event.ID),
-			"",
+			`{}`,
 		} {
-			metadata := string(page.Events[i].Event.Metadata)
-			if want == "" {
-				require.Empty(t, metadata)
-			} else {
-				require.JSONEq(t, want, metadata)
-			}
+			metadata := regexp.MustCompile(`"eventsrcTime":"[^"]*",|,?"eventsrcTime":"[^"]*"`).ReplaceAll(page.Events[i].Event.Metadata, nil)
+			require.JSONEq(t, want, string(metadata))
 			ids[page.Events[i].Event.ID] = true
 		}
 		require.Len(t, ids, 4)

@@ -119,17 +119,15 @@ func TestAnEpochMustBeExact(t *testing.T) {
 	})
 }
 
-// The process that stores an event knows only its own time.
-func TestASnapshotHasTheTimesOfTheServer(t *testing.T) {
+// The process that stores an event knows only its own time, so all readers get that.
+func TestASnapshotHasTheTimesOfTheWriter(t *testing.T) {
 	withClient(t, func(t *testing.T, client *eventstore.Client, _ *bytes.Buffer) {
 		time.Sleep(time.Nanosecond) // less than the server stores
 		created := func(_ int64, e accountEvent) int64 { return e.Event.Created.UnixNano() }
 		view, folded := viewAndFold(t, client, accountEvents, created)
 		addToBoth(t, view, folded, "7", AccountEvent(Deposited{1}))
-		e, err := client.LastEvent(t.Context(), "c-7")
-		require.NoError(t, err)
 		view, folded = viewAndFold(t, client, accountEvents, created)
-		requireBoth(t, view, folded, "7", e.Event.Created.UnixNano())
+		requireBoth(t, view, folded, "7", time.Now().UnixNano())
 	})
 }
 
