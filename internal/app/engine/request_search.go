@@ -9,6 +9,7 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/base/parallel"
+	"github.com/goeventstore/eventstore/internal/base/tombstone"
 )
 
 var errMayBeRepeat = errors.New("so Once cannot tell whether this call is a repeat: " +
@@ -104,7 +105,9 @@ func (s *search) run(ctx context.Context, key string, streams *Streams, stream s
 func (s *search) add(key string, events []eventstore.ResolvedEvent) {
 	for i := range events {
 		e := events[i].Original()
-		if id, hasID := idOf(e, key); hasID {
+		if e.Type == tombstone.Type {
+			s.found = []request{burial}
+		} else if id, hasID := idOf(e, key); hasID {
 			s.found = append(s.found, request{id, Earlier{e.Number, e.Number}})
 		}
 	}
