@@ -34,7 +34,7 @@ var checkpoints = []struct {
 	{eventstore.At(4), 4},
 	{eventstore.After(4), 5},
 	{eventstore.At(5), 5},
-	{eventstore.After(17), 18},
+	{eventstore.At(18), 18},
 }
 
 // Several programs store events while others read without an end.

@@ -99,6 +99,9 @@ func (v *viewCore) Follow(ctx context.Context, key string, from eventstore.Check
 	return func(yield func(State[any], error) bool) {
 		ctx, it := v.startIteration(ctx, streamKey)
 		en, first, err := v.startEntry(ctx, key, first)
+		if err == nil {
+			err = v.checkReached(ctx, from, en)
+		}
 		if err != nil {
 			yield(noState(), v.wrapError("follow", key, err))
 			return
