@@ -6,6 +6,7 @@ import (
 	"fmt"
 
 	"github.com/goeventstore/eventstore/internal/app/engine"
+	"github.com/goeventstore/eventstore/internal/base/erasure"
 )
 
 // This file builds the state of a stream from the best start that there is: a cached state, a snapshot, the first
@@ -19,6 +20,9 @@ func (v *viewCore) latest(ctx context.Context, streamKey string) (*entry, error)
 // catchUp brings a stream's cached state, which may be nil, up to date. It stores a snapshot if one is due.
 func (v *viewCore) catchUp(ctx context.Context, streamKey string, known *entry) (*entry, error) {
 	all := v.resumable(ctx, streamKey)
+	if known != nil && known.Expiry != nil && erasure.IsUnannounced(ctx) {
+		return v.load(ctx, streamKey, all)
+	}
 	next, err := v.continueFrom(ctx, streamKey, known, all)
 	if engine.IsBadStart(err) {
 		if known != nil {
