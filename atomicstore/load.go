@@ -122,7 +122,9 @@ func (s *scopes) advance(ctx context.Context, scope string, from *scopeState, sp
 			if err != nil {
 				return err
 			}
-			s.add(&p, e, false)
+			if undecoded = s.add(&p, e, false); undecoded != nil {
+				return undecoded
+			}
 			if e.Err == nil {
 				decoded++
 			}

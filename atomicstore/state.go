@@ -4,16 +4,13 @@ import (
 	"sync/atomic"
 
 	"github.com/goeventstore/eventstore/internal/app/engine"
-	"github.com/goeventstore/eventstore/internal/app/guard"
 	"github.com/goeventstore/eventstore/typed"
 )
 
 // scopeState is the state computed from a stream up to a certain event. It is immutable once other goroutines see it.
 type scopeState struct {
 	engine.Entry
-	state     any
-	ownsState bool // false if the state's memory may be shared, so it may need a defensive copy
-	notes     *guard.Notes
+	folded
 	isDeleted bool              // the stream was deleted, and has no new event yet
 	isPartial bool              // an event was skipped or could not be decoded
 	progress  *snapshotProgress // tracks when the next snapshot is due; shared by all copies of this state
@@ -30,7 +27,7 @@ type snapshotProgress struct {
 }
 
 func newScopeState(m engine.Watermark, state any) *scopeState {
-	p := &scopeState{Entry: engine.Entry{Watermark: m}, state: state, progress: new(snapshotProgress)}
+	p := &scopeState{Entry: engine.Entry{Watermark: m}, folded: folded{state: state}, progress: new(snapshotProgress)}
 	p.progress.Store(m.Last)
 	p.earlierStates = engine.NewEarlierStates[*scopeState]()
 	return p
@@ -39,7 +36,7 @@ func newScopeState(m engine.Watermark, state any) *scopeState {
 // copy returns a shallow copy to which events can be added.
 func (p *scopeState) copy() scopeState {
 	next := *p
-	next.ownsState = false
+	next.share()
 	return next
 }
 
@@ -51,34 +48,24 @@ func (p *scopeState) asEarlier() *scopeState {
 }
 
 // addNew updates the state p with events that are about to be appended.
-func (s *scopes) addNew(p *scopeState, events []typed.Event[any]) {
+func (s *scopes) addNew(p *scopeState, events []typed.Event[any]) error {
 	for _, e := range events {
-		s.add(p, e, true)
-		if s.guard != nil && !p.ownsState { // it may have kept a part of the event, which the caller gets too
-			p.state, p.ownsState = s.guard.Copy(p.state, p.notes), true
+		if err := s.add(p, e, true); err != nil {
+			return err
 		}
 	}
+	return nil
 }
 
 // add updates the state p in place with the next event, so p must not be shared with other goroutines. The isNew flag
 // marks an event that is not stored yet.
-func (s *scopes) add(p *scopeState, e typed.Event[any], isNew bool) {
+func (s *scopes) add(p *scopeState, e typed.Event[any], isNew bool) error {
 	if s.isFolded && p.earlierStates.IsDue(p.Last) {
 		p.earlierStates.Add(p.asEarlier())
-		p.ownsState = false // the two share their memory
+		p.share()
 	}
 
-	if s.guard == nil {
-		p.state = s.fold(p.state, e)
-	} else {
-		step := guard.Step{State: p.state, Notes: p.notes, IsOwn: p.ownsState, Event: e.Value, IsAlone: !isNew}
-		step = s.guard.Apply(step, func(state, event any) any {
-			own := e
-			own.Value = event
-			return s.fold(state, own)
-		})
-		p.state, p.notes, p.ownsState = step.State, step.Notes, step.IsOwn
-	}
 	p.isDeleted = false
 	p.Include(e.Original())
+	return s.apply(&p.folded, e, isNew)
 }

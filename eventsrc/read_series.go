@@ -137,12 +137,14 @@ func (v *viewCore) Follow(ctx context.Context, key string, from eventstore.Check
 		}
 
 		for e, err := range v.stream.decode(ctx, each) {
+			if err == nil {
+				err = v.add(en, streamKey, e, false)
+			}
 			if err != nil {
 				yield(noState(), v.wrapError("follow", key, err))
 				return
 			}
 
-			v.add(en, streamKey, e)
 			if en.Last >= first && v.affectsKey(e, key) {
 				// Reload the state if it may be corrupt, or may contain personal data that has since been erased.
 				if err := it.renew(ctx, en); err != nil {

@@ -71,7 +71,7 @@ func newView(of anyStream, valueType reflect.Type, cfg ViewConfig[any, any]) any
 
 	v := &viewCore{stream: stream, cfg: cfg, valueType: valueType}
 	v.cache = engine.Cache[*entry]{MaxBytes: cfg.CacheBytes, MaxWeight: cfg.CacheSize, Weight: func(*entry) int { return 1 }}
-	v.guard = guard.New(valueType, cfg.Clone, cfg.Immutable)
+	v.setGuard()
 
 	if cfg.Snapshots != nil {
 		var err error

@@ -7,6 +7,7 @@ import (
 
 	"github.com/goeventstore/eventstore/internal/app/engine"
 	"github.com/goeventstore/eventstore/internal/base/erasure"
+	"github.com/goeventstore/eventstore/typed"
 )
 
 // This file builds the state of a stream from the best start that there is: a cached state, a snapshot, the first
@@ -130,4 +131,22 @@ func (v *viewCore) loadStored(ctx context.Context, streamKey string, s span, pur
 		}
 	}
 	return nil, none
+}
+
+// resumable returns the span of all events. A read of it stores a snapshot when half of the time of ctx has passed.
+func (v *viewCore) resumable(ctx context.Context, streamKey string) span {
+	s := v.spanUntil(engine.End)
+	if _, hasDeadline := ctx.Deadline(); v.cfg.Snapshots == nil || !hasDeadline {
+		return s
+	}
+
+	halftime := engine.HalftimeOf(ctx)
+	s.visit = func(en *entry, _ typed.Event[any]) bool {
+		if v.isSnapshotDue(en) && halftime.Take(ctx) && !v.outage.isActive() {
+			en.age = snapshotAge{}
+			v.tryStore(ctx, streamKey, en, engine.Halfway)
+		}
+		return true
+	}
+	return s
 }
