@@ -1,18 +1,168 @@
 // Package eventtime keeps in an event's metadata the time with which its writer has applied it to a state.
+//
+// The stored format is the top-level key eventsrcTime of a JSON object. Its value is a string in RFC 3339:
+//
+//	{"eventsrcTime":"2027-01-08T19:40:39.1234Z","other":1}
+//
+// The library writes it as the first key, in UTC and without spaces, which is the fastest to read. Any other layout
+// counts too, because a server encodes the metadata anew in an append to several streams.
 package eventtime
 
 import (
 	"bytes"
+	"encoding/json"
 	"time"
 )
 
 // Key is the metadata key.
 const Key = "eventsrcTime"
 
-// In returns the time in metadata that this library has encoded. After an append to several streams, the server has
-// encoded it anew, with spaces.
-func In(metadata []byte) (t time.Time, found bool) {
-	_, rest, found := bytes.Cut(metadata, []byte(`"`+Key+`":`))
-	text, _, _ := bytes.Cut(bytes.TrimLeft(rest, ` "`), []byte(`"`))
-	return t, found && t.UnmarshalText(text) == nil
+// In returns the writer's time in UTC, or false if the metadata has no such key at its top level, or the value is not a
+// time. It looks for the first such key only, and does not validate the rest of the metadata.
+func In(metadata []byte) (time.Time, bool) {
+	const usualStart = `{"` + Key + `":"`
+	if len(metadata) > len(usualStart) && string(metadata[:len(usualStart)]) == usualStart {
+		if t, isUsual := usualTime(metadata[len(usualStart):]); isUsual {
+			return t, true
+		}
+	}
+
+	mayHaveKey := bytes.Contains(metadata, []byte(Key)) || bytes.Contains(metadata, []byte(`\u00`))
+	if !mayHaveKey {
+		return time.Time{}, false
+	}
+
+	value := valueOfKey(metadata)
+	if len(value) == 0 || value[0] != '"' {
+		return time.Time{}, false
+	}
+
+	var t time.Time
+	text, _ := cutString(value)
+	if t.UnmarshalText(text) != nil {
+		return time.Time{}, false
+	}
+	return t.UTC(), true
+}
+
+// valueOfKey returns the metadata from the value of the top-level Key on, or nil.
+func valueOfKey(metadata []byte) []byte {
+	rest, isObject := bytes.CutPrefix(skipSpace(metadata), []byte("{"))
+	if !isObject {
+		return nil
+	}
+
+	for depth := 1; depth > 0 && len(rest) > 0; {
+		switch rest[0] {
+		case '{', '[':
+			depth++
+		case '}', ']':
+			depth--
+		case '"':
+			var text []byte
+			text, rest = cutString(rest)
+			if depth > 1 || string(text) != Key {
+				continue
+			}
+			if value, isKey := bytes.CutPrefix(skipSpace(rest), []byte(":")); isKey {
+				return skipSpace(value)
+			}
+			continue
+		}
+		rest = rest[1:]
+	}
+	return nil
+}
+
+// cutString returns the text of the JSON string with which b begins, and what follows that string. The text is empty if
+// the string is invalid, and shares memory with b unless it has escapes.
+func cutString(b []byte) (text, rest []byte) {
+	hasEscape := false
+	for i := 1; i < len(b); i++ {
+		switch {
+		case b[i] == '\\':
+			hasEscape = true
+			i++
+		case b[i] == '"' && hasEscape:
+			return unescape(b[:i+1]), b[i+1:]
+		case b[i] == '"':
+			return b[1:i], b[i+1:]
+		}
+	}
+	return nil, nil
+}
+
+func unescape(quoted []byte) []byte {
+	var text string
+	_ = json.Unmarshal(quoted, &text) // an invalid string stays empty
+	return []byte(text)
+}
+
+func skipSpace(b []byte) []byte { return bytes.TrimLeft(b, " \t\r\n") }
+
+// usualTime parses the start of b if that is a time as the library writes it, followed by a quote. A load does this for
+// each event, and package time needs twice as long.
+func usualTime(b []byte) (t time.Time, isUsual bool) {
+	const seconds = len("2006-01-02T15:04:05")
+	if len(b) < seconds+len(`Z"`) || b[4] != '-' || b[7] != '-' || b[10] != 'T' || b[13] != ':' || b[16] != ':' {
+		return t, false
+	}
+
+	century, year, month, day := twoDigits(b[0:]), twoDigits(b[2:]), twoDigits(b[5:]), twoDigits(b[8:])
+	hour, minute, second := twoDigits(b[11:]), twoDigits(b[14:]), twoDigits(b[17:])
+	isDate := century == 20 && year < 100 && 1 <= month && month <= 12 && day >= 1
+	if !isDate || hour > 23 || minute > 59 || second > 59 {
+		return t, false
+	}
+
+	// From 2000 to 2099, each fourth year is a leap year.
+	starts := &monthStarts[min(year%4, 1)]
+	if day > starts[month]-starts[month-1] {
+		return t, false
+	}
+	days := 365*year + (year+3)/4 + starts[month-1] + day - 1
+
+	nanos, rest := cutFraction(b[seconds:])
+	if len(rest) < 2 || rest[0] != 'Z' || rest[1] != '"' {
+		return t, false
+	}
+
+	const year2000 = 946_684_800
+	return time.Unix(year2000+int64(days)*86400+int64(hour*3600+minute*60+second), nanos).UTC(), true
+}
+
+// monthStarts has the days before each month and before the next year, for a leap year and for any other.
+var monthStarts = [2][13]int{
+	{0, 31, 60, 91, 121, 152, 182, 213, 244, 274, 305, 335, 366},
+	{0, 31, 59, 90, 120, 151, 181, 212, 243, 273, 304, 334, 365},
+}
+
+// twoDigits returns the number with which b begins, or 100 if it does not begin with two digits.
+func twoDigits(b []byte) int {
+	tens, ones := b[0]-'0', b[1]-'0'
+	if tens > 9 || ones > 9 {
+		return 100
+	}
+	return int(tens)*10 + int(ones)
+}
+
+// cutFraction removes a period and one to nine digits from the start of b, if it has them, and returns them as
+// nanoseconds.
+func cutFraction(b []byte) (nanos int64, rest []byte) {
+	if b[0] != '.' {
+		return 0, b
+	}
+
+	end := 1
+	for ; end < min(len(b), 10) && b[end]-'0' <= 9; end++ {
+		nanos = nanos*10 + int64(b[end]-'0')
+	}
+	if end == 1 {
+		return 0, b
+	}
+
+	for range 10 - end {
+		nanos *= 10
+	}
+	return nanos, b[end:]
 }
