@@ -4,6 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"iter"
+	"log/slog"
+	"time"
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/app/engine"
@@ -11,159 +14,81 @@ import (
 	"github.com/goeventstore/eventstore/typed"
 )
 
-// latest returns the current state of a stream, reading any new events and updating the cache.
-func (s *scopes) latest(ctx context.Context, scope string) (*scopeState, error) {
-	stream := s.stream(scope)
-	return s.cache.Load(ctx, stream, func(known *scopeState) (*scopeState, error) {
-		p, err := s.stateAt(ctx, scope, known, engine.End)
-		if p != nil {
-			s.cache.Replace(stream, known, p) // cache partial progress too, so the next call need not redo it
-		}
+// scopeModel implements engine.Model, through which engine.Loader builds and caches the states of scopes.
+type scopeModel struct{ *scopes }
 
-		// Some events were deleted, so invalidate the cached state. Otherwise the next request would use it without
-		// noticing, because a delete does not change the stream's version and so causes no conflict.
-		if engine.IsDeletion(err) {
-			s.cache.Invalidate(stream, func(cached *scopeState) *scopeState {
-				next := cached.copy()
-				return &next
-			})
-		}
-		return p, err
-	})
+func (m scopeModel) Stream(scope string) string       { return m.stream(scope) }
+func (m scopeModel) Empty(string) *scopeState         { return newScopeState(engine.Watermark{Last: -1}, nil) }
+func (m scopeModel) Copy(p *scopeState) *scopeState   { return p.copy() }
+func (m scopeModel) IsSnapshotDue(p *scopeState) bool { return m.isSnapshotDue(p) }
+func (m scopeModel) Invalidate(scope string)          { m.loader.Cache.Invalidate(scope, (*scopeState).copy) }
+
+func (m scopeModel) Include(p *scopeState, e *eventstore.Event, _ time.Time) {
+	p.Include(e)
+	p.isDeleted = false
 }
 
-// To compute a stream's state, we take a base state and replay the later events onto it. These are the possible bases,
-// in order of preference. We try the next base if the events that we would have to replay were deleted.
-const (
-	fromCache = iota
-	fromSnapshot
-	fromAllEvents  // replay them instead of using the snapshot of another build, unless one is gone
-	fromFallback   // that snapshot
-	fromFirstEvent // with AllowTruncated, the first one that is left
-	fromLastResort // a snapshot that was built with other event types
-	fromRecreation // an empty state, if the whole stream was deleted and so starts over
-)
+func (m scopeModel) Apply(p *scopeState, _ string, e typed.Event[any], isNew bool) error {
+	return m.apply(&p.folded, e, isNew)
+}
 
-// stateAt computes a stream's state up to and including the given event number. The caller may pass an earlier state,
-// to avoid replaying the stream from its start.
-func (s *scopes) stateAt(ctx context.Context, scope string, known *scopeState, until int64) (*scopeState, error) {
-	var found foundSnapshot
-	for source := fromCache; ; source++ {
-		start, err := s.startOf(ctx, scope, source, known, &found)
-		if err != nil {
-			return nil, err
+// Loaded saves no snapshot, because only a request does.
+func (m scopeModel) Loaded(_ context.Context, _ string, p *scopeState) *scopeState { return p }
+
+func (m scopeModel) SaveHalfway(ctx context.Context, scope string, p *scopeState) {
+	m.saveSnapshot(ctx, scope, p)
+}
+
+func (m scopeModel) Snapshots(ctx context.Context, scope string) engine.SnapshotSearch[*scopeState] {
+	found, failed := m.loadSnapshot(ctx, scope)
+	if failed != nil && ctx.Err() == nil {
+		m.logger().WarnContext(ctx, "cannot read a snapshot", slog.String("stream", m.snapshotStream(scope)), slog.Any("err", failed))
+	}
+
+	states := func(until int64, purpose engine.Purpose) iter.Seq2[*scopeState, error] {
+		return func(yield func(*scopeState, error) bool) {
+			if failed != nil || m.mayUse(&found, until, purpose) {
+				yield(found.state, failed)
+			}
 		}
-		if start == nil || start.Last > until {
-			continue
-		}
-
-		span := engine.Span{Until: until, Gaps: s.cfg.AllowTruncated && source != fromAllEvents}
-		p, err := s.advance(ctx, scope, start, span)
-
-		// Someone may just have recreated the stream: our first read found it deleted, but this one found events.
-		onlyLookedDeleted := source == fromRecreation && start.isDeleted && errors.Is(err, engine.ErrOtherEvents)
-		isBadStart := source < fromRecreation && engine.IsBadStart(err) && !errors.Is(err, eventstore.ErrHistoryChanged)
-		if onlyLookedDeleted || isBadStart {
-			continue
-		}
-
-		// Remove a snapshot with personal data once we have computed the state without it, or the stream is gone for
-		// good.
+	}
+	end := func(err error) {
+		// Remove a snapshot with personal data once the state was built without it, or the stream is gone for good.
 		isUnneeded := err == nil || errors.Is(err, eventstore.ErrStreamDeleted)
 		if found.IsPersonal && isUnneeded {
-			s.removeSnapshots(ctx, scope)
+			m.removeSnapshots(ctx, scope)
 		}
-		return p, err
 	}
+	return engine.SnapshotSearch[*scopeState]{States: states, End: end}
 }
 
-// startOf returns the base of a source, or nil if it has none. The source fromSnapshot sets found for the later ones.
-func (s *scopes) startOf(
-	ctx context.Context, scope string, source int, known *scopeState, found *foundSnapshot,
-) (start *scopeState, err error) {
-	switch source {
-	case fromCache:
-		start = known
-	case fromSnapshot:
-		*found, err = s.loadSnapshot(ctx, scope)
-		start = found.stateIf(engine.ToContinue, engine.Usable)
-	case fromAllEvents:
-		if found.stateIf(engine.ToReplaceEvents, engine.Fallback) != nil {
-			start = newScopeState(engine.Watermark{Last: -1}, nil)
-		}
-	case fromFallback:
-		start = found.stateIf(engine.ToReplaceEvents, engine.Fallback)
-	case fromFirstEvent:
-		start = newScopeState(engine.Watermark{Last: -1}, nil)
-	case fromLastResort:
-		start = found.stateIf(engine.ToReplaceEvents, engine.LastResort)
-	default:
-		start, err = s.afterDeletion(ctx, scope)
-	}
-	return start, err
-}
-
-// advance brings a state forward by reading and applying newer events. If a read fails after some progress, it returns
-// the state reached so far along with the error. If an event cannot be decoded, it returns only the error.
-func (s *scopes) advance(ctx context.Context, scope string, from *scopeState, span engine.Span) (*scopeState, error) {
-	p := from.copy()
-	registry, trace := engine.Traced(ctx, s.cfg.Events)
-
-	var halftime engine.Halftime
-	if s.snapshots != "" && span.Until == engine.End {
-		halftime = engine.HalftimeOf(ctx)
+// mayUse reports whether a load up to the event until may begin with a snapshot.
+func (s *scopes) mayUse(found *foundSnapshot, until int64, purpose engine.Purpose) bool {
+	if found.state == nil || found.state.Last > until {
+		return false
 	}
 
-	var undecoded error
-	m, err := s.engine.Streams.Read(ctx, s.stream(scope), p.Watermark, span, func(events []eventstore.ResolvedEvent) error {
-		decoded := 0
-		for e, err := range typed.EventsOfPage(registry, events) {
-			undecoded = err
-			if err != nil {
-				return err
-			}
-			if undecoded = s.add(&p, e, false); undecoded != nil {
-				return undecoded
-			}
-			if e.Err == nil {
-				decoded++
-			}
-		}
-		p.isPartial = p.isPartial || decoded < len(events)
-
-		if halftime.Take(ctx) {
-			part := p.copy()
-			part.Expiry = part.Expiry.And(trace.Expiry())
-			s.saveSnapshot(ctx, scope, &part)
-		}
-		return nil
-	})
-	hasNoResult := undecoded != nil || m.Last == from.Last
-	if err != nil && hasNoResult {
-		return nil, err
-	}
-
-	p.Watermark = m
-	p.Expiry = p.Expiry.And(trace.Expiry())
-	return &p, err
+	verdict := engine.Judge(found.Candidate, purpose)
+	prefersRemainingEvents := verdict == engine.LastResort && s.cfg.AllowTruncated // because those are exact
+	return verdict != engine.Refused && !prefersRemainingEvents
 }
 
 // firstKey is the metadata key with which we mark the first event of a stream that we recreate after a delete. Without
 // the mark, a reader could not tell this fresh start from a truncated stream, which has lost events that it needs.
 const firstKey = "atomicStoreFirst"
 
-// afterDeletion finds out why a stream's first events are missing. If the whole stream was deleted, it returns the
+// AfterDeletion finds out why a stream's first events are missing. If the whole stream was deleted, it returns the
 // empty state from which the stream starts over. If the stream was only truncated, it returns ErrTruncated.
-func (s *scopes) afterDeletion(ctx context.Context, scope string) (*scopeState, error) {
-	stream := s.stream(scope)
-	page, failed := history.ReadPage(ctx, s.server.Client, stream, eventstore.End, 1, s.server.Calls, eventstore.Backward())
+func (m scopeModel) AfterDeletion(ctx context.Context, scope string, _ error) (*scopeState, error) {
+	stream := m.stream(scope)
+	page, failed := history.ReadPage(ctx, m.server.Client, stream, eventstore.End, 1, m.server.Calls, eventstore.Backward())
 	p := newScopeState(engine.Watermark{Last: page.Last}, nil)
 	p.isDeleted = errors.Is(failed, eventstore.ErrStreamNotFound)
 	if p.isDeleted {
 		return p, nil
 	}
 
-	page, err := s.server.ReadPage(ctx, stream, 0, 1)
+	page, err := m.server.ReadPage(ctx, stream, 0, 1)
 	if err != nil {
 		return nil, err
 	}
@@ -184,6 +109,6 @@ func (s *scopes) afterDeletion(ctx context.Context, scope string) (*scopeState, 
 	if !isFirst {
 		return nil, fmt.Errorf("%w: set Config.AllowTruncated if validations do not need them", engine.Truncated(stream, p.Last+1))
 	}
-	p.progress.Store(p.Last)
+	p.saved.Store(p.Last)
 	return p, nil
 }

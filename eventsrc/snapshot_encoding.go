@@ -2,7 +2,6 @@ package eventsrc
 
 import (
 	"encoding/json"
-	"errors"
 	"fmt"
 	"reflect"
 	"strconv"
@@ -10,6 +9,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/app/engine"
 	"github.com/goeventstore/eventstore/internal/base/box"
 	"github.com/goeventstore/eventstore/internal/base/jsonshape"
 )
@@ -143,4 +143,4 @@ func (v *viewCore) decodeValue(version string, data json.RawMessage) (value any,
 
 // errEpochVersion means that a permanent snapshot (an epoch) has an outdated format. That is harmless as long as the
 // stream still has all its events, because we can replay them instead.
-var errEpochVersion = errors.New("the epoch was stored before the view was changed")
+var errEpochVersion = engine.ErrOtherVersion

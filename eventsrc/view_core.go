@@ -22,9 +22,10 @@ type viewCore struct {
 	cfg       ViewConfig[any, any]
 	valueType reflect.Type
 	guard     *guard.Guard // protects cached values against mutation by application callbacks; may be nil
-	cache     engine.Cache[*entry]
-	tail      int64  // how many of the last events determine the value; 0 means all
-	labels    labels // set only with ViewConfig.Snapshots
+	loader    engine.Loader[*entry]
+	cache     *engine.Cache[*entry] // that of the loader
+	tail      int64                 // how many of the last events determine the value; 0 means all
+	labels    labels                // set only with ViewConfig.Snapshots
 	outage    outage
 }
 
@@ -70,7 +71,14 @@ func newView(of anyStream, valueType reflect.Type, cfg ViewConfig[any, any]) any
 	}
 
 	v := &viewCore{stream: stream, cfg: cfg, valueType: valueType}
-	v.cache = engine.Cache[*entry]{MaxBytes: cfg.CacheBytes, MaxWeight: cfg.CacheSize, Weight: func(*entry) int { return 1 }}
+	v.loader = engine.Loader[*entry]{
+		Model:          viewModel{v},
+		Streams:        stream.engine.Streams,
+		Events:         stream.events,
+		AllowTruncated: cfg.AllowTruncated,
+		Cache:          engine.Cache[*entry]{MaxBytes: cfg.CacheBytes, MaxWeight: cfg.CacheSize, Weight: func(*entry) int { return 1 }},
+	}
+	v.cache = &v.loader.Cache
 	v.setGuard()
 
 	if cfg.Snapshots != nil {

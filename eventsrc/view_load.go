@@ -4,149 +4,102 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"iter"
+	"time"
 
+	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/app/engine"
-	"github.com/goeventstore/eventstore/internal/base/erasure"
 	"github.com/goeventstore/eventstore/typed"
 )
 
-// This file builds the state of a stream from the best start that there is: a cached state, a snapshot, the first
-// event, or whatever stands in for deleted events.
+// This file connects a view to engine.Loader, which builds and caches its states.
 
-// latest returns the current state of a stream. It reads the events that the cache does not have yet.
+// latest returns the current state of a stream. It stores a snapshot if one is due.
 func (v *viewCore) latest(ctx context.Context, streamKey string) (*entry, error) {
-	return v.cache.Load(ctx, streamKey, func(known *entry) (*entry, error) { return v.catchUp(ctx, streamKey, known) })
-}
-
-// catchUp brings a stream's cached state, which may be nil, up to date. It stores a snapshot if one is due.
-func (v *viewCore) catchUp(ctx context.Context, streamKey string, known *entry) (*entry, error) {
-	all := v.resumable(ctx, streamKey)
-	if known != nil && known.Expiry != nil && erasure.IsUnannounced(ctx) {
-		return v.load(ctx, streamKey, all)
-	}
-	next, err := v.continueFrom(ctx, streamKey, known, all)
-	if engine.IsBadStart(err) {
-		if known != nil {
-			known = v.cache.Get(streamKey) // the failed read may have swapped it for a copy, and Replace compares pointers
-		}
-		next, err = v.load(ctx, streamKey, all)
-	}
-
-	if err != nil {
-		hasProgress := next != nil && (known == nil || next.Last > known.Last)
-		if hasProgress {
-			v.cache.Replace(streamKey, known, next) // keep the progress, so that the next call resumes there
-		}
-		return nil, err
-	}
-
-	isUnchanged := known != nil && known.lastRead == nil && known.Watermark == next.Watermark
-	if isUnchanged {
-		next = known
-	} else if !v.cache.Replace(streamKey, known, next) {
-		return next, nil
-	}
-	return v.saveSnapshot(ctx, streamKey, next), nil
+	return v.loader.Latest(ctx, streamKey, v.tail)
 }
 
 // entryAt computes the state that a stream had at an event number.
 func (v *viewCore) entryAt(ctx context.Context, streamKey string, number int64) (*entry, error) {
-	known := v.cache.Get(streamKey)
-	if known != nil && known.Last > number {
-		known = known.earlierStates.UpTo(number)
-	}
-
-	if next, err := v.continueFrom(ctx, streamKey, known, v.spanUntil(number)); err == nil {
-		return next, nil
-	}
-	return v.load(ctx, streamKey, v.spanUntil(number))
+	return v.loader.At(ctx, streamKey, v.spanUntil(number).Span)
 }
 
-// continueFrom is advance for a cached state. The error is engine.ErrOtherEvents if that is nil or may not be used.
-func (v *viewCore) continueFrom(ctx context.Context, streamKey string, known *entry, s span) (*entry, error) {
-	if known == nil {
-		return nil, engine.ErrOtherEvents
-	}
-	return v.advance(ctx, streamKey, known, s)
-}
-
-// load computes an entry without the cache: from a snapshot and the events after it, or else from all events.
+// load computes a state without the cache.
 func (v *viewCore) load(ctx context.Context, streamKey string, s span) (*entry, error) {
-	v.tryRemoveLegacy(ctx, streamKey)
-	if !v.outage.isActive() {
-		if next, err := v.loadStored(ctx, streamKey, s, engine.ToContinue); !errors.Is(err, errNoSnapshot) {
-			return next, err
-		}
-	}
-
-	next, err := v.advance(ctx, streamKey, v.emptyEntry(streamKey), s)
-	if errors.Is(err, ErrTruncated) {
-		return v.loadTruncated(ctx, streamKey, s, err)
-	}
-	return next, err
+	return v.loader.Load(ctx, streamKey, s.replay())
 }
 
-// truncatedAttempts is how often a load looks for a snapshot that replaces deleted events. The events after the one
-// that it finds can be gone too, if another process has just stored a newer epoch.
-const truncatedAttempts = 5
+// advance applies the stored events of a span to a state.
+func (v *viewCore) advance(ctx context.Context, streamKey string, en *entry, s span) (*entry, error) {
+	return v.loader.Advance(ctx, streamKey, en, s.replay())
+}
 
-// loadTruncated computes an entry of a stream whose oldest events are deleted, as the error truncated says.
-func (v *viewCore) loadTruncated(ctx context.Context, streamKey string, s span, truncated error) (next *entry, err error) {
-	for range truncatedAttempts {
-		next, err = v.loadStored(ctx, streamKey, s, engine.ToReplaceEvents)
-		if !errors.Is(err, errNoSnapshot) {
-			return next, err
-		}
-	}
+// span is a range of events to read from a stream.
+type span struct {
+	engine.Span
+	visit func(en *entry, e typed.Event[any]) bool // see engine.Replay.Visit
+}
 
-	hasNone := err == errNoSnapshot //nolint:errorlint // wrapped, it means that a snapshot cannot be read
-	switch {
-	case hasNone && v.cfg.AllowTruncated:
-		s.Gaps = true
-		return v.advance(ctx, streamKey, v.emptyEntry(streamKey), s)
-	case hasNone || errors.Is(err, errEpochVersion):
-		return nil, fmt.Errorf("%w, and %w", truncated, err)
-	default: // reading the snapshots failed, which may be temporary, so let the caller retry
-		return nil, fmt.Errorf("%v, and %w", truncated, err) //nolint:errorlint // ErrTruncated would look permanent
+func (s span) replay() *engine.Replay[*entry] {
+	return &engine.Replay[*entry]{Span: s.Span, Visit: s.visit}
+}
+
+// spanUntil returns the range of events that the view must read to compute its state as of event number last.
+func (v *viewCore) spanUntil(last int64) span {
+	return span{Span: engine.Span{Until: last, Tail: v.tail}}
+}
+
+// viewModel implements engine.Model.
+type viewModel struct{ view *viewCore }
+
+func (m viewModel) Stream(key string) string     { return m.view.stream.name(key) }
+func (m viewModel) Empty(key string) *entry      { return m.view.emptyEntry(key) }
+func (m viewModel) Copy(en *entry) *entry        { return en.copy() }
+func (m viewModel) IsSnapshotDue(en *entry) bool { return m.view.isSnapshotDue(en) }
+func (m viewModel) Invalidate(key string)        { m.view.stream.invalidate(key) }
+
+func (m viewModel) Include(en *entry, e *eventstore.Event, created time.Time) {
+	en.includeAt(e, created)
+}
+
+func (m viewModel) Apply(en *entry, key string, e typed.Event[any], isNew bool) error {
+	return m.view.add(en, key, e, isNew)
+}
+
+func (m viewModel) Loaded(ctx context.Context, key string, en *entry) *entry {
+	return m.view.saveSnapshot(ctx, key, en)
+}
+
+func (m viewModel) SaveHalfway(ctx context.Context, key string, en *entry) {
+	if !m.view.outage.isActive() {
+		en.age = snapshotAge{}
+		m.view.tryStore(ctx, key, en, engine.Halfway)
 	}
 }
 
-var errNoSnapshot = errors.New("the view has no snapshot that replaces them")
+// AfterDeletion lets no stream start over, because a deleted aggregate stays deleted.
+func (viewModel) AfterDeletion(_ context.Context, _ string, truncated error) (*entry, error) {
+	return nil, fmt.Errorf("%w, and the view has no snapshot that replaces them", truncated)
+}
 
-// loadStored computes a stream's state from a snapshot and the events after it. The error matches errNoSnapshot if none
-// can be continued.
-func (v *viewCore) loadStored(ctx context.Context, streamKey string, s span, purpose engine.Purpose) (*entry, error) {
-	none := errNoSnapshot
-	for en, err := range v.storedEntries(ctx, streamKey, s.Until, purpose) {
-		if err != nil {
-			if !errors.Is(err, errEpochVersion) {
-				v.warn(ctx, "read", streamKey, err)
+func (m viewModel) Snapshots(ctx context.Context, key string) engine.SnapshotSearch[*entry] {
+	v := m.view
+	v.tryRemoveLegacy(ctx, key)
+
+	return engine.SnapshotSearch[*entry]{States: func(until int64, purpose engine.Purpose) iter.Seq2[*entry, error] {
+		return func(yield func(*entry, error) bool) {
+			if purpose == engine.ToContinue && v.outage.isActive() {
+				return
 			}
-			none = fmt.Errorf("%w: %w", errNoSnapshot, err)
-			continue
-		}
 
-		if next, err := v.advance(ctx, streamKey, en, s); !engine.IsBadStart(err) {
-			return next, err
+			for en, err := range v.storedEntries(ctx, key, until, purpose) {
+				if err != nil && !errors.Is(err, errEpochVersion) {
+					v.warn(ctx, "read", key, err)
+				}
+				if !yield(en, err) {
+					return
+				}
+			}
 		}
-	}
-	return nil, none
-}
-
-// resumable returns the span of all events. A read of it stores a snapshot when half of the time of ctx has passed.
-func (v *viewCore) resumable(ctx context.Context, streamKey string) span {
-	s := v.spanUntil(engine.End)
-	if _, hasDeadline := ctx.Deadline(); v.cfg.Snapshots == nil || !hasDeadline {
-		return s
-	}
-
-	halftime := engine.HalftimeOf(ctx)
-	s.visit = func(en *entry, _ typed.Event[any]) bool {
-		if v.isSnapshotDue(en) && halftime.Take(ctx) && !v.outage.isActive() {
-			en.age = snapshotAge{}
-			v.tryStore(ctx, streamKey, en, engine.Halfway)
-		}
-		return true
-	}
-	return s
+	}}
 }

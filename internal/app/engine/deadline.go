@@ -15,21 +15,23 @@ func PartOfTime(ctx context.Context, parts int) time.Duration {
 	return left / time.Duration(parts)
 }
 
-// Halftime tells a load when to store a snapshot on its way. The cache keeps the progress of a load that misses its
+// halftime tells a load when to store a snapshot on its way. The cache keeps the progress of a load that misses its
 // deadline too, but the next call may be in another process. The zero value is never reached.
-type Halftime struct{ at time.Time }
+type halftime struct{ at time.Time }
 
-// HalftimeOf returns the moment at which half of the time of ctx has passed.
-func HalftimeOf(ctx context.Context) Halftime {
+// halftimeOf returns the moment at which half of the time of ctx has passed.
+func halftimeOf(ctx context.Context) halftime {
 	if _, hasDeadline := ctx.Deadline(); !hasDeadline {
-		return Halftime{}
+		return halftime{}
 	}
-	return Halftime{time.Now().Add(PartOfTime(ctx, 2))}
+	return halftime{time.Now().Add(PartOfTime(ctx, 2))}
 }
 
-// Take returns true once: at the first call after the moment, unless ctx is done by then.
-func (h *Halftime) Take(ctx context.Context) bool {
-	if h.at.IsZero() || time.Until(h.at) >= 0 || ctx.Err() != nil {
+func (h *halftime) isSet() bool { return !h.at.IsZero() }
+
+// take returns true once: at the first call after the moment, unless ctx is done by then.
+func (h *halftime) take(ctx context.Context) bool {
+	if !h.isSet() || time.Until(h.at) >= 0 || ctx.Err() != nil {
 		return false
 	}
 	h.at = time.Time{}

@@ -12,7 +12,7 @@
 //
 // A Transaction decides about several streams. It takes turns in their queues too, but never shares a round.
 //
-// States are kept in a Cache, and package guard keeps the program from changing them. A Watermark records from which
+// A Loader builds states and keeps them in a Cache, and package guard keeps the program from changing them. A Watermark records from which
 // events a state was built. Judge decides whether a cached state or a snapshot may be used, for example after a
 // reconnect, when the server may have been restored from a backup.
 //

@@ -1,0 +1,48 @@
+package eventtime
+
+import (
+	"bytes"
+	"encoding/json"
+	"time"
+)
+
+// Stamp returns a copy of an event's metadata with t as its first key, in place of any time that it has. It reports
+// false, and returns the metadata as it is, if that is neither empty nor a JSON object.
+func Stamp(metadata []byte, t time.Time) (stamped []byte, ok bool) {
+	const start = `{"` + Key + `":"`
+
+	members, ok := otherMembers(metadata)
+	if !ok {
+		return metadata, false
+	}
+
+	stamped = make([]byte, 0, len(start)+len(time.RFC3339Nano)+len(members)+len(`",}`))
+	stamped = append(stamped, start...)
+	stamped = t.UTC().AppendFormat(stamped, time.RFC3339Nano)
+	stamped = append(stamped, '"')
+	if len(members) > 0 {
+		stamped = append(stamped, ',')
+		stamped = append(stamped, members...)
+	}
+	return append(stamped, '}'), true
+}
+
+// otherMembers returns the text between the braces of a JSON object, without the member Key.
+func otherMembers(metadata []byte) (members []byte, isObject bool) {
+	if len(metadata) == 0 {
+		return nil, true
+	}
+
+	object := bytes.TrimSpace(metadata)
+	if !json.Valid(metadata) || object[0] != '{' {
+		return nil, false
+	}
+
+	if bytes.Contains(object, []byte(`"`+Key+`"`)) {
+		var all map[string]json.RawMessage
+		_ = json.Unmarshal(object, &all) // neither call can fail for a valid object
+		delete(all, Key)
+		object, _ = json.Marshal(all)
+	}
+	return bytes.TrimSpace(object[1 : len(object)-1]), true
+}
