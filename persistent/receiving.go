@@ -9,6 +9,7 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/app/filters"
+	"github.com/goeventstore/eventstore/internal/base/erasure"
 	"github.com/goeventstore/eventstore/internal/client/transport"
 	"github.com/goeventstore/eventstore/messages"
 )
@@ -272,6 +273,9 @@ func (s *Subscription) deliverNext() *Message {
 		s.sizing.recordUnanswered(s.unanswered())
 		s.stats.Delivered++
 		s.recordProgress()
+		if m.Event != nil {
+			erasure.Notice(m.Event.ID, m.Event.Metadata)
+		}
 		return m
 	}
 	return nil

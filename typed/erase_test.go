@@ -13,6 +13,7 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/eventstoretest"
+	"github.com/goeventstore/eventstore/internal/base/tombstone"
 	"github.com/goeventstore/eventstore/typed"
 )
 
@@ -147,5 +148,26 @@ func TestAStoppedErasureIsFinishedByItsRepeat(t *testing.T) {
 		e, err := client.LastEvent(t.Context(), "erasure-7")
 		require.NoError(t, err)
 		require.Zero(t, e.Event.Number)
+	})
+}
+
+func TestEraseAppendsNothingBehindATombstone(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		client, keys := eventstoretest.Run(t, eventstoretest.InMemory()).Client(t), typed.MemoryKeys()
+		events := paymentEvents.Personal(keys)
+		closed := append(events.Encode(namedPayment{Customer: "7", Name: "Ann"}), eventstore.EventData{Type: tombstone.Type})
+		_, err := client.Append(t.Context(), "payer-7", eventstore.NoStream, closed)
+		require.NoError(t, err)
+
+		err = events.Erase(t.Context(), "7", client, "payer-7", payerForgotten{"7"})
+
+		require.ErrorIs(t, err, eventstore.ErrArgument)
+		require.ErrorContains(t, err, `"payer-7" is deleted`)
+		last, err := client.LastEvent(t.Context(), "payer-7")
+		require.NoError(t, err)
+		require.Equal(t, tombstone.Type, last.Event.Type)
+		_, hasKey, err := keys.Find(t.Context(), "7")
+		require.NoError(t, err)
+		require.False(t, hasKey)
 	})
 }

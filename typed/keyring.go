@@ -125,7 +125,7 @@ func findForDecrypting(ctx context.Context, keys Keys, person string, id keyID) 
 		return foundKey{known.key, personCache{cached, person}}, expiry, err
 	}
 
-	start := time.Now()
+	start, readAt := time.Now(), erasure.Now()
 	call := &keyCall{id: id, hasID: true, mayUseCache: true}
 	k, found, err := call.find(ctx, keys, person)
 	if err != nil || !found || k.id() != id { // a different ID means that the person got a new key after an erasure
@@ -135,7 +135,7 @@ func findForDecrypting(ctx context.Context, keys Keys, person string, id keyID) 
 	report := call.result()
 	if report.expiry == nil {
 		// The key is not cached, so make decrypted data expire at once. It must not be cached longer than its key.
-		return foundKey{Key: k}, &erasure.Expiry{Until: start}, nil
+		return foundKey{Key: k}, &erasure.Expiry{Until: start, ReadAt: readAt}, nil
 	}
 	return foundKey{k, report.cache}, report.expiry, nil
 }

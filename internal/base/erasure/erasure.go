@@ -6,6 +6,8 @@
 //
 // An Expiry also records the keys. Before package typed encrypts new data, it checks that the keys of the Trace in its
 // context still exist, so that a copy of erased data is never encrypted under a new key.
+//
+// The event of an erasure ends every Expiry of the process that reads it; see Notice.
 package erasure
 
 import (
@@ -22,6 +24,8 @@ type Expiry struct {
 	// Erasures counts this process's erasures, and may be nil. Seen is its value from before the keys were read.
 	Erasures *atomic.Int64
 	Seen     int64
+	// ReadAt is the moment before the first of the keys was read.
+	ReadAt Moment
 
 	keys *keySet
 }
@@ -40,7 +44,10 @@ func (e *Expiry) IsOver() bool {
 		return false
 	}
 	isExpired := !e.Until.IsZero() && !time.Now().Before(e.Until)
-	return isExpired || (e.Erasures != nil && e.Erasures.Load() != e.Seen)
+	if isExpired || e.Erasures == nil {
+		return isExpired
+	}
+	return e.Erasures.Load() != e.Seen || e.ReadAt.isBeforeAnnouncement()
 }
 
 // And returns the expiry of a value that was computed from two others.
@@ -55,10 +62,13 @@ func (e *Expiry) And(other *Expiry) *Expiry {
 	// The two values use different counters to learn that an encryption key was erased. The result can watch only one
 	// counter and could miss an erasure, so make it expire at once.
 	case e.Erasures != other.Erasures:
-		return &Expiry{Until: time.Now(), keys: e.keys.union(other.keys)}
+		return &Expiry{Until: time.Now(), ReadAt: min(e.ReadAt, other.ReadAt), keys: e.keys.union(other.keys)}
 	}
 
-	both := Expiry{Until: e.Until, Erasures: e.Erasures, Seen: min(e.Seen, other.Seen), keys: e.keys.union(other.keys)}
+	both := *e
+	both.Seen = min(e.Seen, other.Seen)
+	both.ReadAt = min(e.ReadAt, other.ReadAt)
+	both.keys = e.keys.union(other.keys)
 	if other.Until.Before(e.Until) {
 		both.Until = other.Until
 	}
@@ -111,7 +121,10 @@ func (t *Trace) next() *Trace {
 
 // AddKey records that data were decrypted with a key, which may be used until an expiry.
 func (t *Trace) AddKey(k Key, until *Expiry, find Find) {
-	e := &Expiry{until.Until, until.Erasures, until.Seen, setOf(&k)}
+	k.find = find
+	e := new(*until)
+	e.keys = setOf(&k)
+
 	for ; t != nil; t = t.next() {
 		t.mu.Lock()
 		if t.keys == nil {

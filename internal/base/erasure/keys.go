@@ -18,6 +18,8 @@ type Key struct {
 	// IsStored asks the store, bypassing all caches, whether it still has the key. If not, the values that were
 	// computed with the key expire.
 	IsStored func(ctx context.Context) (bool, error)
+
+	find Find // set by Trace.AddKey
 }
 
 func (k *Key) compare(other *Key) int {

@@ -208,7 +208,13 @@ func (r *replay) replayNext(ctx context.Context, record *skipped.Record, isObsol
 		r.point = p.point
 		r.unsaved++
 	case order > 0:
-		s := step{retrier: &r.retrier, sink: r.sink, after: r.point.Checkpoint, events: []eventstore.ResolvedEvent{f.Event}}
+		s := step{
+			retrier:  &r.retrier,
+			sink:     r.sink,
+			after:    r.point.Checkpoint,
+			events:   []eventstore.ResolvedEvent{f.Event},
+			isReplay: true,
+		}
 		err := s.do(ctx, ctx)
 		if err != nil {
 			return err
