@@ -88,6 +88,19 @@ func ExampleFormerly() {
 	// Output: {Cents:1250}
 }
 
+// A program that forwards events sends each value under the name that fits its format.
+func ExampleRegistry_NameOf() {
+	stored := &eventstore.Event{Type: "money-deposited", JSON: true, Data: []byte(`{"Dollars":12.5}`)}
+	e, err := exampleEvents.Decode(eventstore.ResolvedEvent{Event: stored})
+	if err != nil {
+		log.Fatal(err)
+	}
+
+	name, _ := exampleEvents.NameOf(e.Value) // a decoded value is always registered
+	fmt.Printf("%s is forwarded as %s %+v\n", e.Event.Type, name, e.Value)
+	// Output: money-deposited is forwarded as money-deposited.v2 {Cents:1250}
+}
+
 func ExampleRegistry_Encode() {
 	events := typed.NewRegistry[AccountEvent](typed.JSON[Opened]("account-opened"), typed.JSON[Deposited]("money-deposited"))
 
