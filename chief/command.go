@@ -63,6 +63,7 @@ func (s *Service) processCommand(ctx context.Context, r *chiefpb.ProcessCommandR
 	connection := s.client.Transport().Connection()
 	_, err = s.engine.Do(ctx, engine.Request[struct{}]{
 		Stream: s.stream(r.GetEntityId()),
+		ID:     c.key,
 		Decide: func(ctx context.Context, t *engine.Turn[struct{}]) (events []eventstore.EventData, err error) {
 			after, events, err = s.decide(ctx, t, c)
 			return events, err
@@ -98,7 +99,7 @@ func (s *Service) decide(ctx context.Context, t *engine.Turn[struct{}], c *comma
 	}
 
 	// A retry of a command that was already stored gets the original result, and appends nothing.
-	if first, found, err := s.resultOf(ctx, c.key, before); found || err != nil {
+	if first, found, err := s.resultOf(ctx, t, c.key, before); found || err != nil {
 		return first, nil, err
 	}
 	if err := c.check(before); err != nil {
@@ -130,7 +131,10 @@ const (
 // handle runs the application's business rules (Config.Writer) on a command. They turn the command into events, and
 // then compute the state after each event. handle returns the updated entity and the encoded events.
 func (s *Service) handle(ctx context.Context, e entity, c *command) (entity, []eventstore.EventData, error) {
-	events, err := s.cfg.Writer.HandleCommand(metadata.AppendToOutgoingContext(ctx, c.propagated...), c.GetCommand(), e.state, e.meta)
+	// The writer gets copies, because it may change its arguments. The originals are stored, returned, or used again
+	// after a conflict.
+	withHeaders := metadata.AppendToOutgoingContext(ctx, c.propagated...)
+	events, err := s.cfg.Writer.HandleCommand(withHeaders, proto.CloneOf(c.GetCommand()), proto.CloneOf(e.state), proto.CloneOf(e.meta))
 	if err != nil {
 		return e, nil, err
 	}
@@ -153,7 +157,7 @@ func (s *Service) handle(ctx context.Context, e entity, c *command) (entity, []e
 		}
 		e.meta = &chiefpb.MetaData{EntityId: e.meta.GetEntityId(), RevisionNumber: uint32(e.last + 1), RevisionDate: now, Headers: c.persisted}
 
-		e.state, err = s.cfg.Writer.HandleEvent(ctx, event, e.state, e.meta)
+		e.state, err = s.cfg.Writer.HandleEvent(ctx, proto.CloneOf(event), proto.CloneOf(e.state), proto.CloneOf(e.meta))
 		if err != nil {
 			return e, nil, err
 		}

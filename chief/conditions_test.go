@@ -49,14 +49,15 @@ func TestACommandThatIsSentAgain(t *testing.T) {
 	require.True(t, proto.Equal(first, send(other, "a", "5 5")))
 	require.True(t, proto.Equal(second, send(other, "b", "1")))
 	n.ok("7", "1")
-	require.Equal(t, int64(23), balanceOf(send(n, "a", "10").GetState()), "the event before the last three had the key")
+	require.True(t, proto.Equal(first, send(n, "a", "10")), "the event before the last three has the key")
+	send(n, "c", "10")
 
 	before := send(n, "none", "")
 	n.ok("7", "1")
 	require.NotEqual(t, before.GetMeta().GetRevisionNumber(), send(n, "none", "").GetMeta().GetRevisionNumber(), "it stored nothing")
 
 	require.NoError(t, es.TruncateBefore(t.Context(), "bank-7", 6))
-	_, err := n.process(with(t, chief.IdempotencyKeyHeader, "a"), "7", "10")
+	_, err := n.process(with(t, chief.IdempotencyKeyHeader, "c"), "7", "10")
 	requireStatus(t, err, codes.AlreadyExists, "revision 6, has been deleted")
 }
 

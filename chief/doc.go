@@ -50,9 +50,10 @@
 //
 // # Retrying commands
 //
-// A command with an idempotency key ([IdempotencyKeyHeader]) is safe to retry after any error, as long as the entity
-// has received fewer than Config.KeyWindow events in the meantime. If the command also has an expected revision
-// ([ExpectedRevisionHeader]), it is never applied twice, however late the retry.
+// A command with an idempotency key ([IdempotencyKeyHeader]) is safe to retry after any error, as long as its events
+// exist. If they are removed, as by Config.KeepEvents, that holds until the entity has received Config.KeyWindow further
+// events. If the command also has an expected revision ([ExpectedRevisionHeader]), even a later retry is not applied.
+// Deleting an entity's stream removes all its keys, and takes it back to revision 0.
 //
 // Without a key, a retry is safe only after an error with [ReasonNotStored]. After [ReasonMaybeStored], a connection
 // error or a client-side deadline, check the entity's state first. For the same reason, enable gRPC's automatic retries

@@ -163,11 +163,12 @@ func TestKeepEvents(t *testing.T) {
 	require.Empty(t, storedEvents(t, es, "bank-9"))
 }
 
-// The service reads one event, also from a long stream.
+// The service reads one event, also from a long stream, once it has searched the stream for idempotency keys.
 func TestLoadingReadsOneEvent(t *testing.T) {
 	srv := run(t)
 	n := start(t, srv.Client(t), chief.Config{})
 	n.ok("7", "1 1 1 1 1 1 1 1 1 1 1 1 1 1 1 1 1 1 1 1")
+	n.withKey("first", "1")
 	var commands []messages.Command
 	var largest int
 	defer srv.Intercept(func(f *eventstoretest.Frame) eventstoretest.Fault {

@@ -16,7 +16,8 @@ import (
 
 // Subscribe returns the revisions of an entity, and then waits for new ones. The entity does not have to exist yet. If
 // from is 0 or 1, it begins with the oldest revision that exists. To receive only new revisions, set from to the
-// current revision plus 1.
+// current revision plus 1. A higher from waits for that revision. So to notice a restore from a backup when you resume,
+// ask for the last revision that you have got, and compare it.
 //
 // If the connection to the event store is lost, the sequence resumes after the reconnect without missing a revision. It
 // only ever ends with an error, such as that of ctx, or UNAVAILABLE after [Service.Close]. With Config.KeepEvents it

@@ -12,9 +12,9 @@ import (
 // Writer holds the business rules: it turns commands into events, and events into states. [RemoteWriter] and
 // [HTTPWriter] return a Writer that calls a handler written in any language.
 //
-// The methods are called concurrently and must not modify their arguments. They must not have side effects either,
-// because a command is handled again after a conflict with another process. An entity without events has the state
-// google.protobuf.Empty and revision 0.
+// The methods are called concurrently. They may change their arguments, which are copies. They must not have side
+// effects, because a command is handled again after a conflict with another process. An entity without events has the
+// state google.protobuf.Empty and revision 0.
 //
 // If a method returns an error with a gRPC status, the client receives that status. Any other error is reported as
 // INTERNAL with the error's text.
