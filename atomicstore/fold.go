@@ -1,9 +1,11 @@
 package atomicstore
 
 import (
+	"log/slog"
 	"reflect"
 
 	"github.com/goeventstore/eventstore/internal/app/guard"
+	"github.com/goeventstore/eventstore/internal/base/box"
 	"github.com/goeventstore/eventstore/typed"
 )
 
@@ -12,38 +14,73 @@ import (
 // folded is the program's part of a scopeState.
 type folded struct {
 	state     any
-	ownsState bool // false if the state's memory may be shared, so it may need a defensive copy
-	notes     *guard.Notes
+	ownsState bool         // nobody else has the state, so the next event can change it in place
+	notes     *guard.Notes // what the copies of the state must keep
 }
 
 // share records that others have the memory of the state too.
 func (f *folded) share() { f.ownsState = false }
 
 func (s *scopes) setGuard(stateType reflect.Type, cfg *FoldedConfig[any, any]) {
-	s.guard = guard.New(stateType, cfg.Clone, cfg.Immutable)
+	warn := func() {
+		s.server.Client.Logger().Warn("the states of a store are expensive to copy: set FoldedConfig.Clone or Config.Immutable",
+			slog.String("category", s.cfg.Category))
+	}
+	s.guard = guard.New(guard.Config{Type: stateType, Clone: cfg.Clone, IsImmutable: cfg.Immutable, Warn: warn})
 }
 
-// own returns a state that the program may change.
-func (s *scopes) own(f *folded) any { return s.guard.Copy(f.state, f.notes) }
+// refusal stands in for a state that cannot be built or copied.
+type refusal struct{ err error }
+
+// own returns a state that the program may change, or a refusal. Pass the result to stateOf.
+func (s *scopes) own(f *folded) any {
+	state, err := s.guard.Copy(f.state, f.notes)
+	if err != nil {
+		return refusal{err}
+	}
+	return state
+}
+
+// stateOf returns a state as the program gets it.
+func stateOf[S any](state any) (none S, _ error) {
+	if r, ok := state.(refusal); ok {
+		return none, r.err
+	}
+	return box.Open[S](state), nil
+}
+
+// checkCopyable returns an error if new events have led to a state that cannot be copied, so that they are not stored.
+func (s *scopes) checkCopyable(f *folded) error { return s.guard.Check(f.state, f.notes) }
 
 // apply updates f with the next event, so other goroutines must not have f. isNew marks an event that is not stored yet.
+// After an error, f must be dropped.
 func (s *scopes) apply(f *folded, e typed.Event[any], isNew bool) error {
 	if s.guard == nil {
 		f.state = s.fold(f.state, e)
-		return nil
+		r, _ := f.state.(refusal) // the list of a Store can fail to take an event
+		return r.err
 	}
 
-	step := guard.Step{State: f.state, Notes: f.notes, IsOwn: f.ownsState, Event: e.Value, IsAlone: !isNew}
-	step = s.guard.Apply(step, func(state, event any) any {
+	decode := func() (any, error) {
+		again, err := s.cfg.Events.Decode(e.ResolvedEvent)
+		return again.Value, err
+	}
+	fold := func(state, event any) any {
 		own := e
 		own.Value = event
 		return s.fold(state, own)
-	})
-	*f = folded{step.State, step.IsOwn, step.Notes}
+	}
 
-	if isNew && !f.ownsState { // it may have kept a part of the event, which the caller gets too
-		f.state = s.own(f)
+	held := guard.Held{State: f.state, Notes: f.notes, IsOwn: f.ownsState}
+	held, err := s.guard.Apply(held, guard.Event{Value: e.Value, IsAlone: !isNew}, decode, fold)
+	if err != nil {
+		return err
+	}
+	*f = folded{state: held.State, ownsState: held.IsOwn, notes: held.Notes}
+
+	if isNew && !f.ownsState { // with Clone, it may have kept a part of the event, which the caller gets too
+		f.state, err = s.guard.Copy(f.state, f.notes)
 		f.ownsState = true
 	}
-	return nil
+	return err
 }

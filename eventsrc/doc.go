@@ -9,11 +9,12 @@
 //		typed.JSON[Withdrawn]("withdrawn"),
 //	)
 //	stream := eventsrc.NewStream(eventsrc.On(client), "account", accountEvents) // account 7 is stored in account-7
-//	accounts := eventsrc.NewView(stream, eventsrc.ViewConfig[AccountEvent, Account]{
-//		Evolve: func(a Account, e typed.Event[AccountEvent]) Account { ... },
-//	})
+//	accounts := stream.View(func(a Account, e typed.Event[AccountEvent]) Account { ... })
 //
 //	account, err := accounts.Get(ctx, "7")
+//
+// That function, each decision and each caller gets a value of its own, and may change it. [NewView] takes further
+// settings, such as snapshots.
 //
 // [View.Update] passes the current state to your function, and appends the events that it returns:
 //

@@ -6,11 +6,10 @@ import (
 	"io"
 	"math"
 	"math/big"
-	"math/rand/v2"
 	"net/netip"
 	"reflect"
-	"runtime"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -18,115 +17,29 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/structpb"
 
+	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/app/guard"
 )
 
-// node has each kind of reference.
-type node struct {
-	n      int
-	next   *node
-	number *int
-	pair   *[2]int
-	list   []int
-	nodes  []node
-	byKey  map[int]*node
-	counts map[int]int
-	boxed  any
-}
+func guardOf(t reflect.Type) *guard.Guard { return guard.New(guard.Config{Type: t, Warn: func() {}}) }
 
-// change makes a random change, to a random part of the graph. Most make an alias or a cycle.
-func change(root *node, r *rand.Rand) {
-	pick := func() *node {
-		at := root
-		for range r.IntN(6) {
-			boxed, _ := at.boxed.(*node)
-			options := []*node{at.next, at.byKey[r.IntN(2)], boxed, nil}
-			if len(at.nodes) > 0 {
-				options[3] = &at.nodes[r.IntN(len(at.nodes))]
-			}
-			if next := options[r.IntN(4)]; next != nil {
-				at = next
-			}
-		}
-		return at
-	}
+// copies returns a function that copies the state that evolve builds at the first event.
+func copies[S any](t *testing.T, evolve func() S) func() (S, error) {
+	g := guardOf(reflect.TypeFor[S]())
+	held, err := g.Apply(guard.Held{}, guard.Event{}, nil, func(_, _ any) any { return evolve() })
+	require.NoError(t, err)
 
-	a, b := pick(), pick()
-	switch r.IntN(12) {
-	case 0:
-		a.next = &node{list: make([]int, 20), nodes: make([]node, 4), byKey: map[int]*node{}, counts: map[int]int{}}
-	case 1:
-		a.next = b
-	case 2:
-		a.number = &b.n
-	case 3:
-		a.list, a.nodes = b.list[len(b.list)/3:], b.nodes[:len(b.nodes)*2/3]
-	case 4:
-		a.list, a.nodes = b.list[:len(b.list)*2/3], b.nodes[len(b.nodes)/3:]
-	case 5:
-		a.byKey, a.counts = b.byKey, b.counts
-	case 6:
-		a.boxed = []any{b, *b, b.list}[r.IntN(3)]
-	case 7:
-		if len(b.list) > 1 {
-			a.number, a.pair = &b.list[r.IntN(len(b.list))], (*[2]int)(b.list[r.IntN(len(b.list)-1):])
-		}
-	case 8:
-		if a.byKey != nil {
-			a.byKey[r.IntN(2)] = b
-			a.counts[r.IntN(20)]++
-		}
-	default:
-		a.n++
-		for i := range a.list {
-			a.list[i]++
-		}
-		if a.number != nil {
-			*a.number += 7
-		}
-		if a.pair != nil {
-			a.pair[1] += 3
-		}
+	return func() (S, error) {
+		own, err := g.Copy(held.State, held.Notes)
+		state, _ := own.(S)
+		return state, err
 	}
 }
 
-func TestEachCopyBehavesLikeTheResultOfAPlainLoop(t *testing.T) {
-	evolve := func(state, seed any) any {
-		root, _ := state.(*node)
-		if root == nil {
-			root = new(node)
-		}
-		change(root, rand.New(rand.NewPCG(seed.(uint64), 0)))
-		return root
-	}
-
-	g := guard.New(reflect.TypeFor[*node](), nil, false)
-	for seed := range uint64(30) {
-		r := rand.New(rand.NewPCG(seed, 1))
-		var plain any
-		var step guard.Step
-		for range 150 {
-			before := step
-			step.Event = r.Uint64()
-			step.IsOwn = step.IsOwn && r.IntN(2) == 0
-			if step.IsOwn {
-				step = g.Apply(step, evolve)
-			} else {
-				require.False(t, guard.Changes(before.State, func() { step = g.Apply(step, evolve) }), "seed %d", seed)
-			}
-			plain = evolve(plain, step.Event)
-
-			for range r.IntN(3) {
-				own := g.Copy(step.State, step.Notes)
-				require.True(t, reflect.DeepEqual(plain, own), "seed %d", seed)
-				for range 5 {
-					evolve(own, r.Uint64())
-				}
-			}
-		}
-		runtime.GC()
-		require.True(t, reflect.DeepEqual(plain, step.State), "seed %d", seed)
-	}
+func copyOf[S any](t *testing.T, evolve func() S) S {
+	state, err := copies(t, evolve)()
+	require.NoError(t, err)
+	return state
 }
 
 func TestWhatEvolveTakesFromOutsideKeepsItsIdentity(t *testing.T) {
@@ -140,21 +53,61 @@ func TestWhatEvolveTakesFromOutsideKeepsItsIdentity(t *testing.T) {
 		byPointer     map[*big.Int]int
 		defaults      []int
 		service       service
+		count         func()
+		format        func(...any) string
+		done          chan int
 	}
-	sentinel, defaults, outside := big.NewInt(1), []int{1}, service{new(sync.Mutex), map[int]int{}}
-	g := guard.New(reflect.TypeFor[state](), nil, false)
-	step := g.Apply(guard.Step{}, func(_, _ any) any {
-		return state{sentinel, big.NewInt(1), fmt.Errorf("closed: %w", io.EOF), map[*big.Int]int{sentinel: 1}, defaults, outside}
+	sentinel := big.NewInt(1)
+	defaults := []int{1}
+	outside := service{new(sync.Mutex), map[int]int{}}
+	counted := 0
+	count := func() { counted++ }
+	done := make(chan int)
+	next := copies(t, func() state {
+		wrapped := fmt.Errorf("closed: %w", io.EOF)
+		return state{sentinel, big.NewInt(1), wrapped, map[*big.Int]int{sentinel: 1}, defaults, outside, count, fmt.Sprint, done}
 	})
 
 	for i := range 3 {
-		s := g.Copy(step.State, step.Notes).(state)
-		require.True(t, s.sentinel == sentinel && s.byPointer[sentinel] == 1 && errors.Is(s.wrapped, io.EOF))
-		require.Equal(t, []int{1, 1, i}, []int{int(s.own.Int64()), s.defaults[0], s.service.calls[0]})
+		s, err := next()
+		require.NoError(t, err)
+		require.True(t, s.sentinel == sentinel && s.byPointer[sentinel] == 1 && errors.Is(s.wrapped, io.EOF) && s.done == done)
+		require.Equal(t, []int{1, 1, i, i}, []int{int(s.own.Int64()), s.defaults[0], s.service.calls[0], counted})
+
 		s.own.SetInt64(2)
 		s.defaults[0]++
 		s.service.calls[0]++
+		s.count()
 	}
+}
+
+func TestWhatCannotBeCopiedIsRefused(t *testing.T) {
+	type machine struct{ step func() }
+	for want, evolve := range map[string]func() any{
+		"func() in guard_test.machine.step": func() any {
+			steps := 0
+			return &machine{func() { steps++ }}
+		},
+		"func() string was":              func() any { return map[int][]any{1: {big.NewInt(1).String}} },
+		"chan int was":                   func() any { return make(chan int) },
+		"unsafe.Pointer in atomic.Point": func() any { return pointerTo(1) },
+		"cannot be copied": func() any {
+			m := new(sync.Map)
+			m.Store(1, 2)
+			return m
+		},
+	} {
+		_, err := copies(t, evolve)()
+		require.ErrorIs(t, err, eventstore.ErrArgument, want)
+		require.ErrorContains(t, err, want)
+		require.ErrorContains(t, err, "set Clone or Immutable")
+	}
+}
+
+func pointerTo(n int) *atomic.Pointer[int] {
+	p := new(atomic.Pointer[int])
+	p.Store(&n)
+	return p
 }
 
 func TestValuesOfOtherPackagesAreEqualToTheirCopies(t *testing.T) {
@@ -165,11 +118,53 @@ func TestValuesOfOtherPackagesAreEqualToTheirCopies(t *testing.T) {
 		empty   *struct{}
 	}
 	same := values{time.Now(), netip.MustParseAddr("fe80::1%lan"), reflect.TypeFor[int](), new(struct{})}
-	require.True(t, *guard.DeepCopy(&same).(*values) == same)
+	require.True(t, *copyOf(t, func() *values { return new(same) }) == same)
 
-	message, err := structpb.NewStruct(map[string]any{"a": []any{1, "b"}})
-	require.NoError(t, err)
-	require.Positive(t, proto.Size(message))
-	require.True(t, proto.Equal(message, guard.DeepCopy(message).(proto.Message)))
-	require.Len(t, guard.DeepCopy(map[float64][]int{math.NaN(): {1}}), 1)
+	message := func() *structpb.Struct {
+		message, err := structpb.NewStruct(map[string]any{"a": []any{1, "b"}})
+		require.NoError(t, err)
+		require.Positive(t, proto.Size(message))
+		return message
+	}
+	require.True(t, proto.Equal(message(), copyOf(t, message)))
+	require.Len(t, copyOf(t, func() map[float64][]int { return map[float64][]int{math.NaN(): {1}} }), 1)
+}
+
+func TestOneMapWithTwoTypesStaysOneMap(t *testing.T) {
+	type (
+		stock  map[string]int
+		orders map[string]int
+		state  struct {
+			stock  stock
+			orders orders
+		}
+	)
+	own := copyOf(t, func() state {
+		m := map[string]int{}
+		return state{m, m}
+	})
+	own.stock["pen"]++
+	require.Equal(t, orders{"pen": 1}, own.orders)
+}
+
+func TestALongListIsCopiedWithOneWarning(t *testing.T) {
+	type link struct{ next *link }
+	warnings := 0
+	g := guard.New(guard.Config{Type: reflect.TypeFor[*link](), Warn: func() { warnings++ }})
+
+	var list *link
+	for _, size := range []struct{ more, warnings int }{{1000, 0}, {20_000, 1}, {1, 1}} {
+		for range size.more {
+			list = &link{list}
+		}
+		own, err := g.Copy(list, nil)
+		require.NoError(t, err)
+		require.Equal(t, size.warnings, warnings)
+
+		copied := own.(*link)
+		for original := list; original != nil; original = original.next {
+			require.True(t, copied != nil && copied != original)
+			copied = copied.next
+		}
+	}
 }

@@ -14,19 +14,23 @@ type plan struct {
 	t    reflect.Type
 	size uintptr
 	refs []ref // none if an assignment is a deep copy
-	// hasPointers says that a value can lead to a pointer, whose identity a program can tell.
-	hasPointers bool
+	// hasIdentity says that a value can lead to a pointer, a func or a channel, for which it matters who has made it.
+	hasIdentity bool
 }
 
-// ref is a pointer, a slice, a map or an interface within a value.
+// ref is a pointer, a slice, a map, an interface, a func or a channel within a value.
 type ref struct {
-	t         reflect.Type
-	kind      reflect.Kind
-	offset    uintptr
-	key, elem *plan // elem is never that of an array, for a pointer or a slice
-	count     int   // how many elem one element of the pointer or slice has
-	// lock is the offset of a pointer to a lock beside the reference, or noLock. If that lock is not the state's own,
-	// neither is the reference, and other goroutines may be changing what is behind it.
+	t      reflect.Type
+	kind   reflect.Kind
+	offset uintptr
+	field  string // the struct field that has the reference, for an error message; "" if there is none
+
+	key   *plan // of a map
+	elem  *plan // of a map, a pointer or a slice; the last two count the elements of an array one by one
+	count int   // how many elem one element of the pointer or slice has
+
+	// lock is the offset of a pointer to a lock beside the reference, or noLock. If that lock comes from outside, so does
+	// the reference, and other goroutines may be changing what is behind it.
 	lock int
 }
 
@@ -44,26 +48,14 @@ func planOf(t reflect.Type) *plan {
 
 	compiling.Lock()
 	defer compiling.Unlock()
+
 	made := make(compiler)
 	p := made.plan(t)
-	for hasChanged := true; hasChanged; { // a recursive type may need several passes
-		hasChanged = false
-		for _, p := range made {
-			for _, r := range p.refs {
-				if !p.hasPointers && r.mayLeadToPointer() {
-					p.hasPointers, hasChanged = true, true
-				}
-			}
-		}
-	}
+	made.findIdentities()
 	for t, p := range made {
 		plans.Store(t, p)
 	}
 	return p
-}
-
-func (r *ref) mayLeadToPointer() bool {
-	return r.kind == reflect.Pointer || r.kind == reflect.Interface || r.elem.hasPointers || r.key != nil && r.key.hasPointers
 }
 
 // compiler has the plans that are not finished yet.
@@ -75,49 +67,97 @@ func (c compiler) plan(t reflect.Type) *plan {
 	}
 	if c[t] == nil {
 		c[t] = &plan{t: t, size: t.Size()}
-		c.addRefs(c[t], t, 0, noLock)
+		c.addRefs(c[t], ref{t: t, lock: noLock})
 	}
 	return c[t]
 }
 
-func (c compiler) addRefs(p *plan, t reflect.Type, offset uintptr, lock int) {
-	if isConstant(t) {
+// addRefs adds the references within a part of a value to the value's plan. part has a type and says where it is.
+func (c compiler) addRefs(p *plan, part ref) {
+	if isConstant(part.t) || part.t.Size() == 0 {
 		return
 	}
 
-	r := ref{t: t, kind: t.Kind(), offset: offset, count: 1, lock: lock}
-	switch r.kind { //nolint:exhaustive // nothing can copy what is behind a func, a channel or an unsafe.Pointer
+	part.kind = part.t.Kind()
+	switch part.kind { //nolint:exhaustive // the other kinds refer to nothing that can be changed
 	case reflect.Struct:
-		for field := range t.Fields() {
-			if field.Type.Kind() == reflect.Pointer && field.Type.Elem().PkgPath() == "sync" {
-				lock = int(offset + field.Offset) //nolint:gosec // an offset within a value
-			}
-		}
-		for field := range t.Fields() {
-			c.addRefs(p, field.Type, offset+field.Offset, lock)
-		}
+		c.addFields(p, part)
 	case reflect.Array:
-		for i := range uintptr(t.Len()) {
-			before := len(p.refs)
-			if c.addRefs(p, t.Elem(), offset+i*t.Elem().Size(), lock); len(p.refs) == before {
-				break
+		c.addElements(p, part)
+	case reflect.Pointer, reflect.Slice:
+		c.addBlock(p, part)
+	case reflect.Map:
+		part.key = c.plan(part.t.Key())
+		part.elem = c.plan(part.t.Elem())
+		p.refs = append(p.refs, part)
+	case reflect.Interface, reflect.Func, reflect.Chan, reflect.UnsafePointer:
+		p.refs = append(p.refs, part)
+	}
+}
+
+func (c compiler) addFields(p *plan, part ref) {
+	for field := range part.t.Fields() {
+		if field.Type.Kind() == reflect.Pointer && field.Type.Elem().PkgPath() == "sync" {
+			part.lock = int(part.offset + field.Offset) //nolint:gosec // an offset within a value
+		}
+	}
+
+	for field := range part.t.Fields() {
+		name := part.t.String() + "." + field.Name
+		c.addRefs(p, ref{t: field.Type, offset: part.offset + field.Offset, field: name, lock: part.lock})
+	}
+}
+
+func (c compiler) addElements(p *plan, array ref) {
+	element := array
+	element.t = array.t.Elem()
+	before := len(p.refs)
+	for range array.t.Len() {
+		c.addRefs(p, element)
+		if len(p.refs) == before { // then no element has any
+			return
+		}
+		element.offset += element.t.Size()
+	}
+}
+
+func (c compiler) addBlock(p *plan, r ref) {
+	elem := r.t.Elem()
+	if elem.Size() == 0 {
+		return
+	}
+
+	r.count = 1
+	for ; elem.Kind() == reflect.Array; elem = elem.Elem() {
+		r.count *= elem.Len()
+	}
+	r.elem = c.plan(elem)
+	p.refs = append(p.refs, r)
+}
+
+// findIdentities sets hasIdentity in all new plans. A recursive type can need several passes.
+func (c compiler) findIdentities() {
+	for hasChanged := true; hasChanged; {
+		hasChanged = false
+		for _, p := range c {
+			for i := range p.refs {
+				if !p.hasIdentity && p.refs[i].hasIdentity() {
+					p.hasIdentity = true
+					hasChanged = true
+				}
 			}
 		}
-	case reflect.Pointer, reflect.Slice:
-		elem := t.Elem()
-		for ; elem.Kind() == reflect.Array; elem = elem.Elem() {
-			r.count *= elem.Len()
-		}
-		if t.Elem().Size() > 0 {
-			r.elem = c.plan(elem)
-			p.refs = append(p.refs, r)
-		}
-	case reflect.Map:
-		r.key, r.elem = c.plan(t.Key()), c.plan(t.Elem())
-		p.refs = append(p.refs, r)
-	case reflect.Interface:
-		p.refs = append(p.refs, r)
 	}
+}
+
+func (r *ref) hasIdentity() bool {
+	switch r.kind { //nolint:exhaustive // any other reference has an identity itself, or can hold one
+	case reflect.Slice:
+		return r.elem.hasIdentity
+	case reflect.Map:
+		return r.key.hasIdentity || r.elem.hasIdentity
+	}
+	return true
 }
 
 // isConstant reports whether a type points only to memory that no program changes, and whose address has a meaning.
@@ -129,6 +169,24 @@ func isConstant(t reflect.Type) bool {
 	return t.PkgPath() == "unique"
 }
 
+// in returns the address of the reference within the value at an address.
+func (r *ref) in(value unsafe.Pointer) unsafe.Pointer {
+	return unsafe.Add(value, r.offset) //nolint:gosec // a part of the value
+}
+
+// variableIn returns the reference within the value at an address. It can be set, even if it is an unexported field.
+func (r *ref) variableIn(value unsafe.Pointer) reflect.Value {
+	return reflect.NewAt(r.t, r.in(value)).Elem()
+}
+
+// lockIn returns the lock beside the reference within the value at an address, or nil.
+func (r *ref) lockIn(value unsafe.Pointer) unsafe.Pointer {
+	if r.lock == noLock {
+		return nil
+	}
+	return *(*unsafe.Pointer)(unsafe.Add(value, r.lock)) //nolint:gosec // a field of the value
+}
+
 // block is the memory behind a pointer or a slice.
 type block struct {
 	at    unsafe.Pointer
@@ -137,49 +195,26 @@ type block struct {
 }
 
 func (b block) start() uintptr { return uintptr(b.at) }
-func (b block) end() uintptr   { return b.start() + uintptr(b.count)*b.elem.size } //nolint:gosec // not negative
+
+func (b block) end() uintptr { return b.start() + uintptr(b.count)*b.elem.size } //nolint:gosec // not negative
 
 func (b block) element(i int) unsafe.Pointer {
 	return unsafe.Add(b.at, uintptr(i)*b.elem.size) //nolint:gosec // within the block
 }
 
-// slice is the memory of any slice. Its first field is also that of a pointer or a map.
-type slice struct {
-	at               unsafe.Pointer
-	length, capacity int
-}
-
-// word returns the address in the pointer, slice or map at p.
-func word(p unsafe.Pointer) *unsafe.Pointer { return (*unsafe.Pointer)(p) }
-
-// blockAt returns what the pointer or slice at p refers to.
-func (r *ref) blockAt(p unsafe.Pointer) block {
-	if r.kind == reflect.Slice {
-		return block{*word(p), r.elem, r.count * (*slice)(p).length}
-	}
-	return block{*word(p), r.elem, r.count}
-}
-
-// lockIn returns the lock of the reference in the value at p, or nil.
-func (r *ref) lockIn(p unsafe.Pointer) unsafe.Pointer {
-	if r.lock == noLock {
-		return nil
-	}
-	return *word(unsafe.Add(p, r.lock)) //nolint:gosec // a field of the value
-}
-
-// unbox returns a new variable with the content of an interface, unless that has no references.
-func unbox(content reflect.Value) (_ reflect.Value, _ *plan, hasRefs bool) {
+// unbox returns a new variable with the content of an interface. The plan is nil if the content has no references.
+func unbox(content reflect.Value) (reflect.Value, *plan) {
 	if !content.IsValid() {
-		return content, nil, false
+		return content, nil
 	}
 	p := planOf(content.Type())
 	if len(p.refs) == 0 {
-		return content, nil, false
+		return content, nil
 	}
-	v := reflect.New(p.t).Elem()
-	v.Set(content)
-	return v, p, true
+
+	variable := reflect.New(p.t).Elem()
+	variable.Set(content)
+	return variable, p
 }
 
 func addressOf(variable reflect.Value) unsafe.Pointer {

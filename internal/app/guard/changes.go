@@ -10,6 +10,14 @@ import (
 	"google.golang.org/protobuf/runtime/protoimpl"
 )
 
+// Changes reports whether f changes anything that state points to. Nobody else may use the state meanwhile. It serves
+// only the tests of a program, which check Clone and Immutable with it.
+func Changes(state any, f func()) bool {
+	before := fingerprintOf(state)
+	f()
+	return fingerprintOf(state) != before
+}
+
 var fingerprintSeed = maphash.MakeSeed()
 
 // fingerprint is the traversal for a deep hash. Hashing before and after a call shows whether it mutated a value.
