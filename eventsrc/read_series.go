@@ -17,7 +17,7 @@ import (
 
 func (v *viewCore) History(ctx context.Context, key string, from eventstore.Checkpoint) iter.Seq2[State[any], error] {
 	streamKey := v.streamKey(key)
-	first, err := firstNumber(streamKey, from)
+	first, err := firstNumber(streamKey, orStart(from))
 	if err != nil {
 		return errorSeq[State[any]](v.wrapError("read the history of", key, err))
 	}
@@ -91,17 +91,15 @@ func (v *viewCore) startEntry(ctx context.Context, key string, first int64) (*en
 
 func (v *viewCore) Follow(ctx context.Context, key string, from eventstore.Checkpoint) iter.Seq2[State[any], error] {
 	streamKey := v.streamKey(key)
-	first, err := firstNumber(streamKey, from)
-	if err != nil {
-		return errorSeq[State[any]](v.wrapError("follow", key, err))
-	}
-
 	return func(yield func(State[any], error) bool) {
-		ctx, it := v.startIteration(ctx, streamKey)
-		en, first, err := v.startEntry(ctx, key, first)
-		if err == nil {
-			err = v.checkReached(ctx, from, en)
+		start, err := v.stream.startOfFollow(ctx, streamKey, from)
+		if err != nil {
+			yield(noState(), v.wrapError("follow", key, err))
+			return
 		}
+
+		ctx, it := v.startIteration(ctx, streamKey)
+		en, first, err := v.startEntry(ctx, key, start.first)
 		if err != nil {
 			yield(noState(), v.wrapError("follow", key, err))
 			return

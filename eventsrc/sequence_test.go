@@ -180,8 +180,10 @@ func TestEventsFromACheckpoint(t *testing.T) {
 			}
 			require.Equal(t, test.want, sequences, test.from)
 		}
+		require.ErrorIs(t, lastOf(stream.Events(t.Context(), "7", eventstore.End)), eventstore.ErrArgument)
+		require.ErrorIs(t, lastOf(accounts.History(t.Context(), "7", eventstore.End)), eventstore.ErrArgument)
 		for _, wrong := range []eventstore.Checkpoint{
-			eventstore.End, eventstore.At(-1), eventstore.After(-1), eventstore.AtPosition(eventstore.Position{}),
+			eventstore.At(-1), eventstore.After(-2), eventstore.AtPosition(eventstore.Position{}),
 		} {
 			ctx := t.Context()
 			for name, err := range map[string]error{
