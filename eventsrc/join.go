@@ -13,8 +13,8 @@ import (
 
 // Join returns a storage that moves streams from an old storage to a new one while your programs keep running. Reads
 // return the events of both, and new events go only to the new storage. Before it stores the first new event of a
-// stream, it copies that stream's old events with their IDs and numbers. Copied events are timestamped with the time of
-// the copy, and the old storage is never modified.
+// stream, it copies that stream's old events with their IDs and numbers. Typed readers still get the time that an
+// event's writer has recorded, and the time of the copy for an event without one. The old storage is never modified.
 //
 // Stop all programs that write only to the old storage before you start the first one that uses Join, or two different
 // events could get the same number. To detect this, every read and write compares the last event that both storages

@@ -2,12 +2,16 @@ package storagetest
 
 import (
 	"context"
+	"math"
 	"testing"
 
 	"github.com/google/uuid"
 	"github.com/stretchr/testify/require"
 
+	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/eventsrc"
+	"github.com/goeventstore/eventstore/internal/base/tombstone"
+	"github.com/goeventstore/eventstore/subscription"
 	"github.com/goeventstore/eventstore/typed"
 )
 
@@ -44,4 +48,16 @@ func testCallAndDelete(t *testing.T, open func(t *testing.T) eventsrc.Storage) {
 	_, err = stream.Call(t.Context(), key, "post", post)
 	require.ErrorIs(t, err, eventsrc.ErrTruncated, "the outcome is gone, so a repeat cannot be recognized")
 	require.Equal(t, 1, calls)
+
+	page, err := open(t).ReadPage(t.Context(), "storagetest-"+key, 0, 10)
+	require.NoError(t, err)
+	require.Len(t, page.Events, 2, "the closing event and the tombstone remain")
+	require.Equal(t, tombstone.Type, page.Events[1].Original().Type)
+
+	for _, beyond := range []int64{page.Last + 1, math.MaxInt64} {
+		for _, err = range stream.Follow(t.Context(), key, eventstore.After(beyond)) {
+			break
+		}
+		require.ErrorIs(t, err, subscription.ErrBeyondEnd, "a page after the last event must have the number of that event")
+	}
 }
