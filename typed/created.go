@@ -9,7 +9,7 @@ import (
 const eventsPerBlock = 30
 
 // timedCopies gives events the time of their writer. It copies them, because others still need the server's time: a
-// listener for its checkpoint and its lag, and a storage in memory for its next reader.
+// listener for its checkpoint and its lag, and the caller of Decode for whatever it does next.
 //
 // The zero value allocates each copy on its own, so that an event of a subscription keeps no other in memory.
 type timedCopies struct {

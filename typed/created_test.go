@@ -132,6 +132,28 @@ func TestASkippedEventHasTheTimeOfTheWriter(t *testing.T) {
 	})
 }
 
+func TestCopiedMetadataGivesANewEventNoOldTime(t *testing.T) {
+	page, _ := timedPage("ticked", 2)
+	cause := page[1]
+	copyAll := func(_ context.Context, events []eventstore.EventData) []eventstore.EventData {
+		events[0].Metadata = cause.Event.Metadata
+		return events
+	}
+	copied := typed.NewEvents(copyAll(t.Context(), tickEvents.Encode(ticked{})))
+	withTime := typed.WithMetadata(t.Context(), "eventsrcTime", writerTime(1))
+
+	for way, events := range map[string]typed.NewEvents{
+		"With":         tickEvents.Encode(ticked{}).With("eventsrcTime", writerTime(1)),
+		"CausedBy":     copied.CausedBy(cause),
+		"WithMetadata": tickEvents.MetadataFromContext().EncodeContext(withTime, ticked{}),
+		"a function":   tickEvents.MetadataFromContext(copyAll).EncodeContext(t.Context(), ticked{}),
+	} {
+		require.NoError(t, events[0].Err(), way)
+		require.NotContains(t, string(events[0].Metadata), "eventsrcTime", way)
+	}
+	require.Equal(t, cause.Event.Metadata, copied[0].Metadata, "the caller's events stay as they are")
+}
+
 func TestAllocTimesOfAPage(t *testing.T) {
 	page, _ := timedPage("ticked", 200)
 	r := typed.NewRawRegistry()
