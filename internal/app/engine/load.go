@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/goeventstore/eventstore"
-	"github.com/goeventstore/eventstore/internal/base/erasure"
 	"github.com/goeventstore/eventstore/typed"
 )
 
@@ -118,17 +117,42 @@ func (l *Loader[S]) rebuild(ctx context.Context, key string, r *Replay[S]) (S, e
 	return l.Load(ctx, key, r)
 }
 
-// continueCached is Advance for a cached state. The error is ErrOtherEvents if that is nil or may not be used.
-func (l *Loader[S]) continueCached(ctx context.Context, key string, known S, r *Replay[S]) (S, error) {
-	var none S
-	if known == none || (known.entry().Expiry != nil && erasure.IsUnannounced(ctx)) {
-		return none, ErrOtherEvents
+// Cached returns the cached state of a stream, for a caller that reads no events. It returns nil if there is none, or if
+// the state has personal data that was erased.
+func (l *Loader[S]) Cached(ctx context.Context, key string) (none S) {
+	if known := l.Cache.Get(key); known != none && known.entry().Expiry.IsUsable(ctx) {
+		return known
 	}
-	return l.Advance(ctx, key, known, r)
+	return none
 }
 
-// Load builds a state without the cache.
-func (l *Loader[S]) Load(ctx context.Context, key string, r *Replay[S]) (next S, err error) {
+// continueCached is Advance for a cached state. The error is ErrOtherEvents if that is nil, or if the result has personal
+// data that was erased.
+func (l *Loader[S]) continueCached(ctx context.Context, key string, known S, r *Replay[S]) (none S, _ error) {
+	if known == none {
+		return none, ErrOtherEvents
+	}
+
+	next, err := l.Advance(ctx, key, known, r)
+	if err == nil && !next.entry().Expiry.IsUsable(ctx) {
+		return none, ErrOtherEvents
+	}
+	return next, err
+}
+
+// Load builds a state without the cache. It starts over if a later page announces the erasure of data that it has
+// decrypted with a cached key.
+func (l *Loader[S]) Load(ctx context.Context, key string, r *Replay[S]) (S, error) {
+	for {
+		r.kept = nil
+		next, err := l.loadOnce(ctx, key, r)
+		if err != nil || next.entry().Expiry.IsUsable(ctx) {
+			return next, err
+		}
+	}
+}
+
+func (l *Loader[S]) loadOnce(ctx context.Context, key string, r *Replay[S]) (next S, err error) {
 	search := l.Model.Snapshots(ctx, key)
 	if search.End != nil {
 		defer func() { search.End(err) }()

@@ -84,9 +84,6 @@ func Unannounced(ctx context.Context) context.Context {
 	return context.WithValue(ctx, unannouncedKey{}, Moment(now.Add(1)))
 }
 
-// IsUnannounced reports whether ctx comes from Unannounced.
-func IsUnannounced(ctx context.Context) bool { return ctx.Value(unannouncedKey{}) != nil }
-
 // IsFresh reports whether a key that was read at this moment may be used with ctx, as far as announcements go.
 func (m Moment) IsFresh(ctx context.Context) bool {
 	callBegan, _ := ctx.Value(unannouncedKey{}).(Moment)
