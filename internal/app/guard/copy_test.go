@@ -118,7 +118,8 @@ func TestValuesOfOtherPackagesAreEqualToTheirCopies(t *testing.T) {
 		empty   *struct{}
 	}
 	same := values{time.Now(), netip.MustParseAddr("fe80::1%lan"), reflect.TypeFor[int](), new(struct{})}
-	require.True(t, *copyOf(t, func() *values { return new(same) }) == same)
+	isSame := *copyOf(t, func() *values { return new(same) }) == same // Equal would not compare the pointers
+	require.True(t, isSame)
 
 	message := func() *structpb.Struct {
 		message, err := structpb.NewStruct(map[string]any{"a": []any{1, "b"}})

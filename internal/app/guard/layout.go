@@ -207,7 +207,7 @@ func overlapsOf(blocks []block) (joined []block) {
 		n := 1
 		for ; n < len(blocks) && blocks[n].start() < outer.end(); n++ {
 			if end := blocks[n].end(); end > outer.end() { // both are parts of one array
-				outer.count = int((end - outer.start()) / outer.elem.size) //nolint:gosec // the length of that array at most
+				outer.count = int((end - outer.start()) / outer.elem.size)
 			}
 		}
 		if n > 1 {

@@ -98,7 +98,7 @@ func (c compiler) addRefs(p *plan, part ref) {
 func (c compiler) addFields(p *plan, part ref) {
 	for field := range part.t.Fields() {
 		if field.Type.Kind() == reflect.Pointer && field.Type.Elem().PkgPath() == "sync" {
-			part.lock = int(part.offset + field.Offset) //nolint:gosec // an offset within a value
+			part.lock = int(part.offset + field.Offset)
 		}
 	}
 
@@ -171,7 +171,7 @@ func isConstant(t reflect.Type) bool {
 
 // in returns the address of the reference within the value at an address.
 func (r *ref) in(value unsafe.Pointer) unsafe.Pointer {
-	return unsafe.Add(value, r.offset) //nolint:gosec // a part of the value
+	return unsafe.Add(value, r.offset)
 }
 
 // variableIn returns the reference within the value at an address. It can be set, even if it is an unexported field.
@@ -184,7 +184,7 @@ func (r *ref) lockIn(value unsafe.Pointer) unsafe.Pointer {
 	if r.lock == noLock {
 		return nil
 	}
-	return *(*unsafe.Pointer)(unsafe.Add(value, r.lock)) //nolint:gosec // a field of the value
+	return *(*unsafe.Pointer)(unsafe.Add(value, r.lock))
 }
 
 // block is the memory behind a pointer or a slice.
@@ -196,10 +196,10 @@ type block struct {
 
 func (b block) start() uintptr { return uintptr(b.at) }
 
-func (b block) end() uintptr { return b.start() + uintptr(b.count)*b.elem.size } //nolint:gosec // not negative
+func (b block) end() uintptr { return b.start() + uintptr(b.count)*b.elem.size }
 
 func (b block) element(i int) unsafe.Pointer {
-	return unsafe.Add(b.at, uintptr(i)*b.elem.size) //nolint:gosec // within the block
+	return unsafe.Add(b.at, uintptr(i)*b.elem.size)
 }
 
 // unbox returns a new variable with the content of an interface. The plan is nil if the content has no references.

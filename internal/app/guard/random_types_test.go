@@ -23,7 +23,7 @@ import (
 )
 
 type locked struct {
-	mu     sync.RWMutex
+	sync.RWMutex
 	counts map[string]int
 }
 
@@ -91,7 +91,7 @@ func (g *generator) fill(v reflect.Value, depth int) {
 		return
 	}
 
-	switch v.Kind() { //nolint:exhaustive // the others are references
+	switch v.Kind() {
 	case reflect.Struct:
 		for i := range v.NumField() {
 			g.fill(jsonshape.Field(v, i), depth)
