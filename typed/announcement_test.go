@@ -122,7 +122,7 @@ func TestEachReaderOfAnErasureClearsTheCachedKeys(t *testing.T) {
 			return func() {
 				sub, err := subscription.Open(p.t.Context(), p.client, subscription.Config{Stream: stream})
 				require.NoError(p.t, err)
-				defer sub.Close()
+				defer func() { _ = sub.Close() }()
 				_, err = sub.Recv(p.t.Context())
 				require.NoError(p.t, err)
 			}

@@ -68,7 +68,7 @@ func TestOnlyATimeAtTheTopLevelCounts(t *testing.T) {
 func TestEachDayIsReadAsItWasWritten(t *testing.T) {
 	for want := time.Date(1999, 1, 1, 0, 0, 0, 0, time.UTC); want.Year() < 2102; want = want.Add(23*time.Hour + 61_000_000_010) {
 		got, _ := eventtime.In([]byte(`{"eventsrcTime":"` + want.Format(time.RFC3339Nano) + `"}`))
-		if got != want { //nolint:staticcheck // states with a time are compared with ==
+		if got != want { // states with a time are compared with ==
 			t.Fatalf("got %v, want %v", got, want)
 		}
 	}
