@@ -11,6 +11,7 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/app/engine"
+	"github.com/goeventstore/eventstore/internal/base/eventtime"
 	"github.com/goeventstore/eventstore/internal/base/pause"
 )
 
@@ -118,6 +119,10 @@ func newEvent(stream string, number int64, e eventstore.EventData, created time.
 	if e.ID == uuid.Nil {
 		e.ID = uuid.New()
 	}
+	if written, isRecorded := eventtime.In(e.Metadata); isRecorded {
+		created = written // or each typed reader would need a copy of the event
+	}
+
 	return eventstore.ResolvedEvent{Event: &eventstore.Event{
 		Stream:   stream,
 		Number:   number,
