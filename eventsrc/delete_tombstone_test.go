@@ -14,6 +14,8 @@ import (
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/eventsrc"
 	"github.com/goeventstore/eventstore/eventstoretest"
+	"github.com/goeventstore/eventstore/listener"
+	"github.com/goeventstore/eventstore/typed"
 )
 
 // sampleTombstone is a stored format. Never change it.
@@ -284,4 +286,28 @@ func TestASnapshotThatArrivesAfterTheDeletionIsRemoved(t *testing.T) {
 	stored, err := accounts.Get(t.Context(), "7", eventsrc.Stored())
 	require.NoError(t, err)
 	require.False(t, stored.Exists())
+}
+
+func TestAListenerThatWasStoppedGetsTheClosingEvent(t *testing.T) {
+	for _, followed := range []string{"$ce-account", eventstore.AllStreams} {
+		synctest.Test(t, func(t *testing.T) {
+			client := eventstoretest.Run(t, eventstoretest.InMemory(), eventstoretest.Projections()).Client(t)
+			_, accounts := newAccounts(eventsrc.On(client), accountConfig{})
+			mustDeposit(t, accounts, "7", 2)
+			require.NoError(t, accounts.Delete(t.Context(), "7", withdrawAll))
+
+			var last AccountEvent
+			cfg := listener.Config{Stream: followed, Store: listener.MemoryStore()}
+			l, err := listener.New(client, cfg, typed.Handler(accountEvents, func(_ context.Context, e accountEvent) error {
+				last = e.Value
+				return nil
+			}))
+			require.NoError(t, err)
+
+			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+			defer cancel()
+			require.NoError(t, l.Run(ctx), followed)
+			require.Equal(t, Withdrawn{2}, last, followed)
+		})
+	}
 }
