@@ -106,11 +106,16 @@ func (v *viewCore) restore(key string, s Snapshot) (*entry, error) {
 	for key, saved := range s.Values {
 		state := State[any]{Status: StatusDeleted, Sequence: saved.Sequence, Time: saved.Time}
 		if !saved.Deleted {
-			value, err := v.decodeValue(s.Version, saved.Value)
+			decode := func() (any, error) { return v.decodeValue(s.Version, saved.Value) }
+			value, err := decode()
 			if err != nil {
 				return nil, err
 			}
+
 			state = state.With(value)
+			if state.notes, err = v.guard.Restored(decode); err != nil {
+				return nil, err
+			}
 		}
 		if v.cfg.Keys == nil {
 			en.one = state

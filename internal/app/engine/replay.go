@@ -81,6 +81,10 @@ type advance[S State] struct {
 
 // addPage decodes a page of events, and applies them to the state.
 func (a *advance[S]) addPage(ctx context.Context, page []eventstore.ResolvedEvent) error {
+	if a.Streams.isServer() {
+		setTimes(page)
+	}
+
 	rest := page
 	for e, err := range typed.EventsOfPage(a.registry, page) {
 		if err != nil {
@@ -95,6 +99,16 @@ func (a *advance[S]) addPage(ctx context.Context, page []eventstore.ResolvedEven
 
 	a.passUndecoded(rest, End)
 	return nil
+}
+
+// setTimes gives events the times of their writers in place, which saves package typed a copy of each one. No other
+// reader may have the page, and only for a server is that known.
+func setTimes(page []eventstore.ResolvedEvent) {
+	for _, e := range page {
+		if e.Event != nil {
+			e.Event.Created = TimeOf(e.Event)
+		}
+	}
 }
 
 // passUndecoded includes the events before a number, which the registry has left out, and returns the others.

@@ -2,9 +2,9 @@
 //
 // The stored format is the top-level key eventsrcTime of a JSON object. Its value is a string in RFC 3339:
 //
-//	{"eventsrcTime":"2027-01-08T19:40:39.1234Z","other":1}
+//	{"other":1,"eventsrcTime":"2027-01-08T19:40:39.1234Z"}
 //
-// The library writes it as the first key, in UTC and without spaces, which is the fastest to read. Any other layout
+// The library writes it as the last key, in UTC and without spaces, which is the fastest to read. Any other layout
 // counts too, because a server encodes the metadata anew in an append to several streams.
 package eventtime
 
@@ -17,14 +17,14 @@ import (
 // Key is the metadata key.
 const Key = "eventsrcTime"
 
+// beforeTime is what the library writes in front of the time.
+const beforeTime = `"` + Key + `":"`
+
 // In returns the writer's time in UTC, or false if the metadata has no such key at its top level, or the value is not a
-// time. It looks for the first such key only, and does not validate the rest of the metadata.
+// time. Of several such keys, the last one counts. It does not validate the rest of the metadata.
 func In(metadata []byte) (time.Time, bool) {
-	const usualStart = `{"` + Key + `":"`
-	if len(metadata) > len(usualStart) && string(metadata[:len(usualStart)]) == usualStart {
-		if t, isUsual := usualTime(metadata[len(usualStart):]); isUsual {
-			return t, true
-		}
+	if t, isUsual := usualTime(lastValue(metadata)); isUsual {
+		return t, true
 	}
 
 	mayHaveKey := bytes.Contains(metadata, []byte(Key)) || bytes.Contains(metadata, []byte(`\u00`))
@@ -45,8 +45,28 @@ func In(metadata []byte) (time.Time, bool) {
 	return t.UTC(), true
 }
 
+// lastValue returns the metadata from the text of the time on if it ends as the library writes it, and otherwise nil.
+func lastValue(metadata []byte) []byte {
+	const shortest = len(`2006-01-02T15:04:05Z"}`)
+	end := len(metadata)
+	if end <= len(beforeTime)+shortest || metadata[0] != '{' || metadata[end-1] != '}' {
+		return nil
+	}
+
+	// Most times have nine digits after the period, and the others have fewer.
+	for start := max(end-shortest-len(".999999999"), len(beforeTime)+1); start <= end-shortest; start++ {
+		if metadata[start-1] != '"' || string(metadata[start-len(beforeTime):start]) != beforeTime {
+			continue
+		}
+		if before := metadata[start-len(beforeTime)-1]; before == ',' || before == '{' {
+			return metadata[start:]
+		}
+	}
+	return nil
+}
+
 // valueOfKey returns the metadata from the value of the top-level Key on, or nil.
-func valueOfKey(metadata []byte) []byte {
+func valueOfKey(metadata []byte) (found []byte) {
 	rest, isObject := bytes.CutPrefix(skipSpace(metadata), []byte("{"))
 	if !isObject {
 		return nil
@@ -65,13 +85,13 @@ func valueOfKey(metadata []byte) []byte {
 				continue
 			}
 			if value, isKey := bytes.CutPrefix(skipSpace(rest), []byte(":")); isKey {
-				return skipSpace(value)
+				found = skipSpace(value)
 			}
 			continue
 		}
 		rest = rest[1:]
 	}
-	return nil
+	return found
 }
 
 // cutString returns the text of the JSON string with which b begins, and what follows that string. The text is empty if
@@ -100,8 +120,8 @@ func unescape(quoted []byte) []byte {
 
 func skipSpace(b []byte) []byte { return bytes.TrimLeft(b, " \t\r\n") }
 
-// usualTime parses the start of b if that is a time as the library writes it, followed by a quote. A load does this for
-// each event, and package time needs twice as long.
+// usualTime parses b if that is a time as the library writes it, followed by the end of a string and of an object. A load
+// does this for each event, and package time needs twice as long.
 func usualTime(b []byte) (t time.Time, isUsual bool) {
 	const seconds = len("2006-01-02T15:04:05")
 	if len(b) < seconds+len(`Z"`) || b[4] != '-' || b[7] != '-' || b[10] != 'T' || b[13] != ':' || b[16] != ':' {
@@ -123,7 +143,7 @@ func usualTime(b []byte) (t time.Time, isUsual bool) {
 	days := 365*year + (year+3)/4 + starts[month-1] + day - 1
 
 	nanos, rest := cutFraction(b[seconds:])
-	if len(rest) < 2 || rest[0] != 'Z' || rest[1] != '"' {
+	if string(rest) != `Z"}` {
 		return t, false
 	}
 

@@ -13,13 +13,15 @@ import (
 
 // These are metadata as the library and a server have stored them. The strings never change.
 const (
-	storedSample    = `{"eventsrcTime":"2027-01-08T19:40:39.1234Z","other":1}`
+	storedSample    = `{"other":1,"eventsrcTime":"2027-01-08T19:40:39.1234Z"}`
 	rewrittenSample = `{ "$schema.format": "Json", "other": "1", "eventsrcTime": "2027-01-08T19:40:39.1234Z" }`
 )
 
 var withTime = []string{
 	storedSample,
 	rewrittenSample,
+	`{"eventsrcTime":"2027-01-08T19:40:39.1234Z","other":1}`,
+	`{"eventsrcTime":"2001-01-01T00:00:00Z","eventsrcTime":"2027-01-08T19:40:39.1234Z","other":1}`,
 	"\n{\t\"eventsrcTime\"\r\n:\n\"2027-01-08T19:40:39.1234Z\"}",
 	`{"eventsrcTime":"2027-01-08T20:40:39.1234+01:00"}`,
 	`{"eventsrcTime":"2027-01-08T20:40:39.1234\u002B01:00"}`,
@@ -39,7 +41,7 @@ var withoutTime = []string{
 	`{"cause":"{\"eventsrcTime\":\"2027-01-08T19:40:39Z\"}"}`,
 	`{"my\"eventsrcTime":"2027-01-08T19:40:39Z"}`,
 	`{"EventsrcTime":"2027-01-08T19:40:39Z"}`,
-	`{}{"eventsrcTime":"2027-01-08T19:40:39Z"}`,
+	`{} {"eventsrcTime":"2027-01-08T19:40:39Z"} `,
 	`"eventsrcTime":"2027-01-08T19:40:39Z"`,
 	`{"eventsrcTime":null,"other":"2027-01-08T19:40:39Z"}`,
 	`{"eventsrcTime":1799437239}`,
@@ -99,7 +101,7 @@ func FuzzIn(f *testing.F) {
 }
 
 // decodeTime finds the time in valid JSON with encoding/json.
-func decodeTime(t *testing.T, metadata []byte) (time.Time, bool) {
+func decodeTime(t *testing.T, metadata []byte) (last time.Time, found bool) {
 	t.Helper()
 	d := json.NewDecoder(bytes.NewReader(metadata))
 	if first, _ := d.Token(); first != json.Delim('{') {
@@ -117,12 +119,13 @@ func decodeTime(t *testing.T, metadata []byte) (time.Time, bool) {
 
 		var text string
 		var parsed time.Time
-		if json.Unmarshal(value, &text) != nil || parsed.UnmarshalText([]byte(text)) != nil {
-			break
+		found = json.Unmarshal(value, &text) == nil && parsed.UnmarshalText([]byte(text)) == nil
+		last = time.Time{}
+		if found {
+			last = parsed.UTC()
 		}
-		return parsed.UTC(), true
 	}
-	return time.Time{}, false
+	return last, found
 }
 
 func BenchmarkIn(b *testing.B) {

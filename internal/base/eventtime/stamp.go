@@ -6,25 +6,23 @@ import (
 	"time"
 )
 
-// Stamp returns a copy of an event's metadata with t as its first key, in place of any time that it has. It reports
+// Stamp returns a copy of an event's metadata with t as its last key, in place of any time that it has. It reports
 // false, and returns the metadata as it is, if that is neither empty nor a JSON object.
 func Stamp(metadata []byte, t time.Time) (stamped []byte, ok bool) {
-	const start = `{"` + Key + `":"`
-
 	members, ok := otherMembers(metadata)
 	if !ok {
 		return metadata, false
 	}
 
-	stamped = make([]byte, 0, len(start)+len(time.RFC3339Nano)+len(members)+len(`",}`))
-	stamped = append(stamped, start...)
-	stamped = t.UTC().AppendFormat(stamped, time.RFC3339Nano)
-	stamped = append(stamped, '"')
+	stamped = make([]byte, 0, len(members)+len(beforeTime)+len(time.RFC3339Nano)+len(`{,"}`))
+	stamped = append(stamped, '{')
 	if len(members) > 0 {
-		stamped = append(stamped, ',')
 		stamped = append(stamped, members...)
+		stamped = append(stamped, ',')
 	}
-	return append(stamped, '}'), true
+	stamped = append(stamped, beforeTime...)
+	stamped = t.UTC().AppendFormat(stamped, time.RFC3339Nano)
+	return append(stamped, `"}`...), true
 }
 
 // otherMembers returns the text between the braces of a JSON object, without the member Key.

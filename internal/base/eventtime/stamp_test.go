@@ -9,7 +9,7 @@ import (
 	"github.com/goeventstore/eventstore/internal/base/eventtime"
 )
 
-func TestStampWritesTheTimeFirstAndOnce(t *testing.T) {
+func TestStampWritesTheTimeLastAndOnce(t *testing.T) {
 	const alone = `{"eventsrcTime":"2027-01-08T19:40:39.1234Z"}`
 	local := time.Date(2027, 1, 8, 20, 40, 39, 123_400_000, time.FixedZone("CET", 3600))
 
@@ -18,7 +18,7 @@ func TestStampWritesTheTimeFirstAndOnce(t *testing.T) {
 		` { } `:               alone,
 		`{"other":1}`:         storedSample,
 		"\n{ \"other\":1 }\n": storedSample,
-		`{"other":1,"eventsrcTime":"2001-01-01T00:00:00Z"}`: storedSample,
+		`{"eventsrcTime":"2001-01-01T00:00:00Z","other":1}`: storedSample,
 		`{"eventsrcTime":7}`: alone,
 	} {
 		stamped, ok := eventtime.Stamp([]byte(metadata), local)
