@@ -30,7 +30,8 @@ func TestTheStoredFormOfATombstone(t *testing.T) {
 	page, err := storage.ReadPage(t.Context(), "account-written", 3, 1)
 	require.NoError(t, err)
 	e := page.Events[0].Event
-	require.Equal(t, sampleTombstone, eventstore.EventData{Type: e.Type, JSON: e.JSON, Data: e.Data, Metadata: e.Metadata})
+	written := eventstore.EventData{Type: e.Type, JSON: e.JSON, Data: e.Data, Metadata: e.Metadata}
+	require.Equal(t, sampleTombstone, written)
 
 	mustDeposit(t, accounts, "sample", 2)
 	require.NoError(t, errorOf(storage.Append(t.Context(), "account-sample", 1, []eventstore.EventData{sampleTombstone})))
