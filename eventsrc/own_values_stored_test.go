@@ -45,3 +45,20 @@ func TestACommandWhoseEventsMakeAClosureStoresNothing(t *testing.T) {
 		require.EqualValues(t, -1, s.Sequence)
 	}
 }
+
+func TestAValueMayKeepAMethodOfAnEventsIDOrTime(t *testing.T) {
+	type receipt struct {
+		id   func() string
+		year func() int
+	}
+	var want receipt
+	view := newSales(eventsrc.Memory()).View(func(_ receipt, e typed.Event[money]) receipt {
+		want = receipt{e.Event.ID.String, e.Event.Created.Year}
+		return want
+	})
+
+	s, err := view.Update(t.Context(), "7", func(receipt) ([]money, error) { return []money{euros(1)}, nil })
+	require.NoError(t, err)
+	require.Equal(t, want.id(), s.Value.id())
+	require.Equal(t, s.Time.Year(), s.Value.year())
+}

@@ -3,7 +3,9 @@ package guard
 import (
 	"cmp"
 	"reflect"
+	"runtime"
 	"slices"
+	"strings"
 	"unsafe"
 )
 
@@ -105,6 +107,7 @@ func (s *survey) add(p *plan, value unsafe.Pointer, side marks) {
 			next.at = variable.UnsafePointer()
 			next.entries = reflect.ValueOf(variable.Interface()) // the variable can be overwritten before the visit
 			s.mark(next)
+		case r.kind == reflect.Func && isOfConstant(variable):
 		case r.kind != reflect.Slice:
 			s.opaque = append(s.opaque, opaque{identityOf(variable), r, side, next.lock})
 		case variable.Len() == 0:
@@ -124,6 +127,13 @@ func identityOf(variable reflect.Value) any {
 		return *(*[unsafe.Sizeof(func() {})]byte)(addressOf(variable))
 	}
 	return variable.UnsafePointer()
+}
+
+// isOfConstant reports whether a func is a method of a UUID or a time, such as e.Event.ID.String. It has its own copy of
+// the receiver and never changes it, so states can share it. Go does not tell what any other func has captured.
+func isOfConstant(f reflect.Value) bool {
+	name := runtime.FuncForPC(f.Pointer()).Name()
+	return strings.HasPrefix(name, "github.com/google/uuid.UUID.") || strings.HasPrefix(name, "time.Time.")
 }
 
 // mark records that one side has a block or a map, and queues it if that is new.
