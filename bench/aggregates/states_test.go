@@ -18,6 +18,7 @@ import (
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/bench/contend"
 	"github.com/goeventstore/eventstore/eventsrc"
+	"github.com/goeventstore/eventstore/eventstoretest"
 	"github.com/goeventstore/eventstore/typed"
 )
 
@@ -48,13 +49,14 @@ func loop(b *testing.B, f func() error) {
 
 // BenchmarkLoadOfAFlatState loads 1,000 events. Only those that a Stream has saved have the time of their writer.
 func BenchmarkLoadOfAFlatState(b *testing.B) {
-	b.Run("saved", func(b *testing.B) {
-		s := eventsrc.Memory()
+	saveAndLoad := func(b *testing.B, s eventsrc.Storage) {
 		stream := newDeposits(s)
 		_, err := stream.Save(b.Context(), "7", stream.Insert(slices.Repeat([]Deposited{{deposit}}, 1000)...))
 		require.NoError(b, err)
 		loads(b, s)
-	})
+	}
+	b.Run("saved", func(b *testing.B) { saveAndLoad(b, eventsrc.Memory()) })
+	b.Run("server", func(b *testing.B) { saveAndLoad(b, eventsrc.On(eventstoretest.Run(b).Client(b))) })
 
 	b.Run("appended", func(b *testing.B) {
 		s := eventsrc.Memory()
