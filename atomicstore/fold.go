@@ -4,12 +4,16 @@ import (
 	"log/slog"
 	"reflect"
 
+	"github.com/goeventstore/eventstore/internal/app/engine"
 	"github.com/goeventstore/eventstore/internal/app/guard"
 	"github.com/goeventstore/eventstore/internal/base/box"
 	"github.com/goeventstore/eventstore/typed"
 )
 
 // This file applies events to a state and hands it to the program, so that nobody sees the changes of anybody else.
+
+// folder adds an event to a state.
+type folder func(state any, e typed.Event[any], from engine.Origin) any
 
 // folded is the program's part of a scopeState.
 type folded struct {
@@ -52,33 +56,28 @@ func stateOf[S any](state any) (none S, _ error) {
 // checkCopyable returns an error if new events have led to a state that cannot be copied, so that they are not stored.
 func (s *scopes) checkCopyable(f *folded) error { return s.guard.Check(f.state, f.notes) }
 
-// apply updates f with the next event, so other goroutines must not have f. isNew marks an event that is not stored yet.
-// After an error, f must be dropped.
-func (s *scopes) apply(f *folded, e typed.Event[any], isNew bool) error {
+// apply updates f with the next event, so other goroutines must not have f. After an error, f must be dropped.
+func (s *scopes) apply(f *folded, e typed.Event[any], from engine.Origin) error {
 	if s.guard == nil {
-		f.state = s.fold(f.state, e)
+		f.state = s.fold(f.state, e, from)
 		r, _ := f.state.(refusal) // the list of a Store can fail to take an event
 		return r.err
 	}
 
-	decode := func() (any, error) {
-		again, err := s.cfg.Events.Decode(e.ResolvedEvent)
-		return again.Value, err
-	}
 	fold := func(state, event any) any {
 		own := e
 		own.Value = event
-		return s.fold(state, own)
+		return s.fold(state, own, from)
 	}
 
 	held := guard.Held{State: f.state, Notes: f.notes, IsOwn: f.ownsState}
-	held, err := s.guard.Apply(held, guard.Event{Value: e.Value, IsAlone: !isNew}, decode, fold)
+	held, err := s.guard.Apply(held, guard.Event{Value: e.Value, IsAlone: !from.IsNew}, from.DecodeAgain(e.ResolvedEvent), fold)
 	if err != nil {
 		return err
 	}
 	*f = folded{state: held.State, ownsState: held.IsOwn, notes: held.Notes}
 
-	if isNew && !f.ownsState { // with Clone, it may have kept a part of the event, which the caller gets too
+	if from.IsNew && !f.ownsState { // with Clone, it may have kept a part of the event, which the caller gets too
 		f.state, err = s.guard.Copy(f.state, f.notes)
 		f.ownsState = true
 	}

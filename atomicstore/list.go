@@ -24,17 +24,14 @@ type events[E any] struct {
 }
 
 // addToList returns the fold function of a Store. It returns a refusal if it cannot examine an event.
-func addToList[E any](cfg Config[E]) func(any, typed.Event[any]) any {
-	return func(state any, e typed.Event[any]) any {
+func addToList[E any](cfg Config[E]) folder {
+	return func(state any, e typed.Event[any], from engine.Origin) any {
 		next := box.Open[events[E]](state).with(engine.EventOf[E](e))
 		if cfg.Immutable || !guard.HasReferences(e.Value) {
 			return next
 		}
 
-		layout, err := guard.LayoutOf(e.Value, func() (any, error) {
-			again, err := cfg.Events.Decode(e.ResolvedEvent)
-			return again.Value, err
-		})
+		layout, err := guard.LayoutOf(e.Value, from.DecodeAgain(e.ResolvedEvent))
 		if err != nil {
 			return refusal{err}
 		}

@@ -28,8 +28,8 @@ func (m scopeModel) Include(p *scopeState, e *eventstore.Event, _ time.Time) {
 	p.isDeleted = false
 }
 
-func (m scopeModel) Apply(p *scopeState, _ string, e typed.Event[any], isNew bool) error {
-	return m.apply(&p.folded, e, isNew)
+func (m scopeModel) Apply(p *scopeState, _ string, e typed.Event[any], from engine.Origin) error {
+	return m.apply(&p.folded, e, from)
 }
 
 // Loaded saves no snapshot, because only a request does.

@@ -35,7 +35,7 @@ func (v *viewCore) History(ctx context.Context, key string, from eventstore.Chec
 
 		rest := engine.Span{Until: engine.End, Gaps: v.cfg.AllowTruncated}
 		var stopped error
-		_, err = v.advance(ctx, streamKey, en, span{rest, func(en *entry, e typed.Event[any]) bool {
+		_, err = v.loader.Advance(ctx, streamKey, en, &replay{Span: rest, Visit: func(en *entry, e typed.Event[any]) bool {
 			if en.Last < first || !v.affectsKey(e, key) {
 				return true
 			}
@@ -52,10 +52,6 @@ func (v *viewCore) History(ctx context.Context, key string, from eventstore.Chec
 // to start at, which is higher than first if AllowTruncated is set and that event was deleted.
 func (v *viewCore) startEntry(ctx context.Context, key string, first int64) (*entry, int64, error) {
 	streamKey := v.streamKey(key)
-	entryAt := func(number int64) (*entry, error) {
-		return v.entryAt(ctx, streamKey, number)
-	}
-
 	isTruncated := false
 	if v.cfg.AllowTruncated {
 		page, err := v.stream.storage.ReadPage(ctx, v.stream.name(streamKey), 0, 1)
@@ -72,13 +68,13 @@ func (v *viewCore) startEntry(ctx context.Context, key string, first int64) (*en
 	if first == 0 {
 		return v.emptyEntry(streamKey), first, nil
 	}
-	en, err := entryAt(first - 1) // the state just before event number first
+	en, err := v.entryAt(ctx, streamKey, first-1) // the state just before event number first
 
 	// If the earlier events were deleted, we cannot compute that state. Fall back to the state just after event number
 	// first, which the application may have saved as a permanent snapshot (an epoch) before deleting them.
 	mayNeedEpoch := isTruncated || errors.Is(err, ErrTruncated)
 	if mayNeedEpoch && v.cfg.Keys == nil {
-		epoch, epochErr := entryAt(first)
+		epoch, epochErr := v.entryAt(ctx, streamKey, first)
 		if isStop(ctx, epochErr) {
 			return nil, first, epochErr
 		}
@@ -134,9 +130,10 @@ func (v *viewCore) Follow(ctx context.Context, key string, from eventstore.Check
 			}
 		}
 
+		origin := engine.Origin{Registry: v.stream.events.WithContext(ctx)}
 		for e, err := range v.stream.decode(ctx, each) {
 			if err == nil {
-				err = v.add(en, streamKey, e, false)
+				err = v.add(en, streamKey, e, origin)
 			}
 			if err != nil {
 				yield(noState(), v.wrapError("follow", key, err))
@@ -144,7 +141,6 @@ func (v *viewCore) Follow(ctx context.Context, key string, from eventstore.Check
 			}
 
 			if en.Last >= first && v.affectsKey(e, key) {
-				// Reload the state if it may be corrupt, or may contain personal data that has since been erased.
 				if err := it.renew(ctx, en); err != nil {
 					yield(noState(), v.wrapError("follow", key, err))
 					return
@@ -170,7 +166,7 @@ func (v *viewCore) startIteration(ctx context.Context, key string) (context.Cont
 	return ctx, &iteration{view: v, key: key, trace: trace}
 }
 
-// renew reloads a state from the storage if it may be corrupt, or may hold personal data that has since been erased.
+// renew reloads a state from the storage if it may hold personal data that has since been erased.
 func (it *iteration) renew(ctx context.Context, en *entry) error {
 	isValid, err := it.trace.Renew(ctx) // false if the state may contain personal data that has since been erased
 	if err != nil {

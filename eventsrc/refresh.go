@@ -43,7 +43,7 @@ func (v *viewCore) Refresh(ctx context.Context, key string) (State[any], error) 
 
 // replay computes a stream's state from scratch, using neither the cache nor any snapshot.
 func (v *viewCore) replay(ctx context.Context, key string) (*entry, error) {
-	en, err := v.advance(ctx, key, v.emptyEntry(key), v.spanUntil(engine.End))
+	en, err := v.loader.Advance(ctx, key, v.emptyEntry(key), &replay{Span: v.spanUntil(engine.End)})
 	if !errors.Is(err, ErrTruncated) || !v.cfg.AllowTruncated {
 		return en, err
 	}

@@ -21,32 +21,19 @@ func (v *viewCore) latest(ctx context.Context, streamKey string) (*entry, error)
 
 // entryAt computes the state that a stream had at an event number.
 func (v *viewCore) entryAt(ctx context.Context, streamKey string, number int64) (*entry, error) {
-	return v.loader.At(ctx, streamKey, v.spanUntil(number).Span)
+	return v.loader.At(ctx, streamKey, v.spanUntil(number))
 }
 
 // load computes a state without the cache.
-func (v *viewCore) load(ctx context.Context, streamKey string, s span) (*entry, error) {
-	return v.loader.Load(ctx, streamKey, s.replay())
+func (v *viewCore) load(ctx context.Context, streamKey string, s engine.Span) (*entry, error) {
+	return v.loader.Load(ctx, streamKey, &replay{Span: s})
 }
 
-// advance applies the stored events of a span to a state.
-func (v *viewCore) advance(ctx context.Context, streamKey string, en *entry, s span) (*entry, error) {
-	return v.loader.Advance(ctx, streamKey, en, s.replay())
-}
-
-// span is a range of events to read from a stream.
-type span struct {
-	engine.Span
-	visit func(en *entry, e typed.Event[any]) bool // see engine.Replay.Visit
-}
-
-func (s span) replay() *engine.Replay[*entry] {
-	return &engine.Replay[*entry]{Span: s.Span, Visit: s.visit}
-}
+type replay = engine.Replay[*entry]
 
 // spanUntil returns the range of events that the view must read to compute its state as of event number last.
-func (v *viewCore) spanUntil(last int64) span {
-	return span{Span: engine.Span{Until: last, Tail: v.tail}}
+func (v *viewCore) spanUntil(last int64) engine.Span {
+	return engine.Span{Until: last, Tail: v.tail}
 }
 
 // viewModel implements engine.Model.
@@ -62,8 +49,8 @@ func (m viewModel) Include(en *entry, e *eventstore.Event, created time.Time) {
 	en.includeAt(e, created)
 }
 
-func (m viewModel) Apply(en *entry, key string, e typed.Event[any], isNew bool) error {
-	return m.view.add(en, key, e, isNew)
+func (m viewModel) Apply(en *entry, key string, e typed.Event[any], from engine.Origin) error {
+	return m.view.add(en, key, e, from)
 }
 
 func (m viewModel) Loaded(ctx context.Context, key string, en *entry) *entry {

@@ -36,8 +36,8 @@ type Model[S State] interface {
 	Copy(state S) S
 	// Include records the next event of the stream in a state, whether or not the registry decodes it.
 	Include(state S, e *eventstore.Event, created time.Time)
-	// Apply calls the program's function for the event that was just included. isNew says that it is not stored yet.
-	Apply(state S, key string, e typed.Event[any], isNew bool) error
+	// Apply calls the program's function for the event that was just included.
+	Apply(state S, key string, e typed.Event[any], from Origin) error
 
 	// Snapshots begins the search for snapshots of one load.
 	Snapshots(ctx context.Context, key string) SnapshotSearch[S]

@@ -26,6 +26,20 @@ type Replay[S State] struct {
 	kept     []S
 }
 
+// Origin says where an event comes from.
+type Origin struct {
+	Registry *typed.Registry[any] // has the context of the call, which a key store may need
+	IsNew    bool                 // the event is not stored yet
+}
+
+// DecodeAgain returns a function that decodes an event once more, as package guard needs it.
+func (o Origin) DecodeAgain(e eventstore.ResolvedEvent) func() (any, error) {
+	return func() (any, error) {
+		again, err := o.Registry.Decode(e)
+		return again.Value, err
+	}
+}
+
 // errVisited ends a read when Replay.Visit has seen all the events that it needs.
 var errVisited = errors.New("no further event is needed")
 
@@ -132,7 +146,7 @@ func (a *advance[S]) add(ctx context.Context, e typed.Event[any]) error {
 	a.Model.Include(a.state, e.Original(), e.Original().Created)
 	en.IsPartial = en.IsPartial || e.Err != nil
 	a.endsUndecoded = false
-	if err := a.Model.Apply(a.state, a.key, e, false); err != nil {
+	if err := a.Model.Apply(a.state, a.key, e, Origin{Registry: a.registry}); err != nil {
 		return err
 	}
 
@@ -150,7 +164,10 @@ func (a *advance[S]) add(ctx context.Context, e typed.Event[any]) error {
 }
 
 // AddNew returns a state with events that are about to be appended. expiry is that of their personal data.
-func (l *Loader[S]) AddNew(key string, from S, events []typed.Event[any], expiry *erasure.Expiry) (none S, _ error) {
+func (l *Loader[S]) AddNew(ctx context.Context, key string, from S, events []typed.Event[any], expiry *erasure.Expiry) (none S, _ error) {
+	ctx, _ = Attempt(ctx, l.Events) // the caller does not read these events, so its own trace must not get their keys
+	origin := Origin{Registry: l.Events.WithContext(ctx), IsNew: true}
+
 	next := l.Model.Copy(from)
 	en := next.entry()
 	en.Expiry = en.Expiry.And(expiry)
@@ -159,7 +176,7 @@ func (l *Loader[S]) AddNew(key string, from S, events []typed.Event[any], expiry
 		_, hasTime := eventtime.In(e.Event.Metadata)
 		en.IsProvisional = en.IsProvisional || !hasTime
 		l.Model.Include(next, e.Event, e.Event.Created)
-		if err := l.Model.Apply(next, key, e, true); err != nil {
+		if err := l.Model.Apply(next, key, e, origin); err != nil {
 			return none, err
 		}
 	}
