@@ -24,18 +24,16 @@ type Account struct {
 
 func openAccounts(client *eventstore.Client) (*eventsrc.Stream[AccountEvent], *eventsrc.View[AccountEvent, Account]) {
 	stream := eventsrc.NewStream(eventsrc.On(client), "account", accountEvents)
-	accounts := eventsrc.NewView(stream, eventsrc.ViewConfig[AccountEvent, Account]{
-		Evolve: func(a Account, e typed.Event[AccountEvent]) Account {
-			switch e := e.Value.(type) {
-			case Opened:
-				a.Owner = e.Owner
-			case Deposited:
-				a.Cents += e.Cents
-			case Withdrawn:
-				a.Cents -= e.Cents
-			}
-			return a
-		},
+	accounts := stream.View(func(a Account, e typed.Event[AccountEvent]) Account {
+		switch e := e.Value.(type) {
+		case Opened:
+			a.Owner = e.Owner
+		case Deposited:
+			a.Cents += e.Cents
+		case Withdrawn:
+			a.Cents -= e.Cents
+		}
+		return a
 	})
 	return stream, accounts
 }
