@@ -32,7 +32,7 @@ type accountView = eventsrc.View[Event, Account]
 // newAccounts returns the view of all accounts. The events of account 7 are stored in the stream account-7.
 func newAccounts(storage eventsrc.Storage) *accountView {
 	stream := eventsrc.NewStream(storage, "account", accountEvents)
-	return eventsrc.NewView(stream, eventsrc.ViewConfig[Event, Account]{Evolve: evolve})
+	return stream.View(evolve)
 }
 
 // evolve applies an event to an account and returns the new state.
