@@ -22,7 +22,9 @@ func TestARestoredValueKeepsThePointersOfItsDecoder(t *testing.T) {
 	}
 
 	cfg.Evolve = nil
-	cfg.EvolveState = func(string, eventsrc.State[till], typed.Event[money]) eventsrc.State[till] { panic("the snapshot was not used") }
+	cfg.EvolveState = func(string, eventsrc.State[till], typed.Event[money]) eventsrc.State[till] {
+		panic("the snapshot was not used")
+	}
 	view := eventsrc.NewView(newSales(storage), cfg)
 	for range 2 {
 		s, err := view.Get(t.Context(), "7")
