@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/google/uuid"
 	"github.com/stretchr/testify/require"
 	"go.uber.org/goleak"
 
@@ -117,7 +118,7 @@ func open(t *testing.T, folder string, replayed int) {
 	t.Run("log", func(t *testing.T) {
 		a := start(t, folder)
 		a.requireValues(t)
-		require.Equal(t, replayed, a.applied, "events that no snapshot has replaced")
+		require.Len(t, a.applied, replayed, "events that no snapshot has replaced")
 		require.Zero(t, a.listen(t, listener.FileStore(filepath.Join(folder, "checkpoints"))))
 		require.Zero(t, a.listen(t, listener.StreamStore(a.client, "checkpoint-")))
 	})
@@ -129,7 +130,7 @@ func open(t *testing.T, folder string, replayed int) {
 		a := start(t, t.TempDir())
 		a.command(t, "import", filepath.Join(folder, "export.jsonl"))
 		a.requireValues(t)
-		require.Equal(t, replayed, a.applied, "events that no snapshot has replaced")
+		require.Len(t, a.applied, replayed, "events that no snapshot has replaced")
 	})
 }
 
@@ -140,7 +141,7 @@ type application struct {
 	personal *typed.Registry[any]
 	folded   *atomicstore.FoldedStore[any, []content]
 	views    map[string]*eventsrc.View[any, []content]
-	applied  int // how many events the views and the folded store have applied
+	applied  map[uuid.UUID]bool // the events that the views and the folded store have applied
 }
 
 func start(t *testing.T, folder string) *application {
@@ -153,6 +154,7 @@ func start(t *testing.T, folder string) *application {
 	t.Cleanup(func() { require.NoError(t, client.Close()) })
 
 	a := &application{server: srv, client: client, views: make(map[string]*eventsrc.View[any, []content])}
+	a.applied = make(map[uuid.UUID]bool)
 	a.personal = typed.NewRegistry[any](typed.JSON[registered]("registered")).Personal(typed.StreamKeys(client, "person"))
 	a.folded, err = atomicstore.NewFolded(client, atomicstore.FoldedConfig[any, []content]{
 		Config: atomicstore.Config[any]{Category: "folded", Events: events, Timeout: time.Minute},
@@ -170,7 +172,7 @@ func start(t *testing.T, folder string) *application {
 }
 
 func (a *application) apply(state []content, e typed.Event[any]) []content {
-	a.applied++
+	a.applied[e.Event.ID] = true
 	return append([]content{e.Value.(content)}, state...)
 }
 
