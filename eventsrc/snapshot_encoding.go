@@ -141,11 +141,7 @@ func (v *viewCore) decodeValue(version string, data json.RawMessage) (value any,
 		return value, fmt.Errorf("%w: the epoch has the invalid version %q", eventstore.ErrArgument, version)
 	}
 	if v.cfg.ConvertEpoch == nil {
-		return value, fmt.Errorf("%w: it has version %s, but the view has %s: set ConvertEpoch", errEpochVersion, version, v.labels.value)
+		return value, fmt.Errorf("%w: it has version %s, but the view has %s: set ConvertEpoch", engine.ErrOtherVersion, version, v.labels.value)
 	}
 	return v.cfg.ConvertEpoch(old, data)
 }
-
-// errEpochVersion means that a permanent snapshot (an epoch) has an outdated format. That is harmless as long as the
-// stream still has all its events, because we can replay them instead.
-var errEpochVersion = engine.ErrOtherVersion

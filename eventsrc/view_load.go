@@ -80,7 +80,7 @@ func (m viewModel) Snapshots(ctx context.Context, key string) engine.SnapshotSea
 			}
 
 			for en, err := range v.storedEntries(ctx, key, until, purpose) {
-				if err != nil && !errors.Is(err, errEpochVersion) {
+				if err != nil && !errors.Is(err, engine.ErrOtherVersion) {
 					v.warn(ctx, "read", key, err)
 				}
 				if !yield(en, err) {

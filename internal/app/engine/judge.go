@@ -119,7 +119,7 @@ func usableIf(isUsable bool) Verdict {
 	return Refused
 }
 
-// MayUse asks Judge about a state of the cache.
-func (c *Cache[S]) MayUse(event Evidence, purpose Purpose) bool {
-	return Judge(Candidate{Event: event}, purpose) == Usable
+// MayAnswer reports whether a cached state with this evidence may be used without a read.
+func MayAnswer(event Evidence) bool {
+	return Judge(Candidate{Event: event}, ToAnswer) == Usable
 }

@@ -64,7 +64,8 @@ type SnapshotSearch[S State] struct {
 	End func(err error)
 }
 
-// ErrOtherVersion is for SnapshotSearch.States. It says that a snapshot was read, but that the code cannot use it.
+// ErrOtherVersion is for SnapshotSearch.States. It says that an epoch has a format which the code cannot use. That is
+// harmless as long as the stream still has all its events.
 var ErrOtherVersion = errors.New("the epoch was stored before the view was changed")
 
 // Latest returns the current state of a stream. It reads the events that the cache does not have yet, or only the last

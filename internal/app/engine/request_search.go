@@ -23,11 +23,15 @@ type search struct {
 	isOnce  bool // a deleted event or a tombstone gives ErrTruncated
 }
 
+// refusesGapOf reports whether an index lacks events that this search needs.
+func (s search) refusesGapOf(in *index) bool { return s.isOnce && in.hasGap }
+
 // update returns the index of the whole stream, and caches it. It continues known, which may be nil. After an error it
 // caches what it has got, so that the next call goes on from there.
 func (s search) update(ctx context.Context, known *index) (*index, error) {
 	start := known
-	if start == nil || start.Last < 0 || s.isOnce && start.hasGap {
+	mayContinue := known != nil && known.Last >= 0 && !s.refusesGapOf(known)
+	if !mayContinue {
 		start = newIndex(s.hash, 0)
 	}
 
@@ -100,7 +104,7 @@ func (s search) readAhead(ctx context.Context, in *index) (*index, error) {
 	var first findings
 	s.add(&first, events, connection)
 	next := in.with(first)
-	if next.hasGap && s.isOnce {
+	if s.refusesGapOf(next) {
 		return in, nil
 	}
 	in = next
