@@ -18,7 +18,8 @@ import (
 // possible, so that adding an event rarely copies the earlier ones.
 type events[E any] struct {
 	list []typed.Event[E]
-	// layouts says for each event how to copy its value. It ends at the last value that has a map, a slice or a pointer.
+	// layouts says for each event how to copy its value. It ends at the last value that has a map, a slice or a
+	// pointer.
 	layouts []*guard.Layout
 	used    *atomic.Int64 // how much of list's backing array is in use; shared by all lists on that array
 }

@@ -51,9 +51,9 @@
 // # Retrying commands
 //
 // A command with an idempotency key ([IdempotencyKeyHeader]) is safe to retry after any error, as long as its events
-// exist. If they are removed, as by Config.KeepEvents, that holds until the entity has received Config.KeyWindow further
-// events. If the command also has an expected revision ([ExpectedRevisionHeader]), even a later retry is not applied.
-// Deleting an entity's stream removes all its keys, and takes it back to revision 0.
+// exist. If they are removed, as by Config.KeepEvents, that holds until the entity has received Config.KeyWindow
+// further events. If the command also has an expected revision ([ExpectedRevisionHeader]), even a later retry is not
+// applied. Deleting an entity's stream removes all its keys, and takes it back to revision 0.
 //
 // Without a key, a retry is safe only after an error with [ReasonNotStored]. After [ReasonMaybeStored], a connection
 // error or a client-side deadline, check the entity's state first. For the same reason, enable gRPC's automatic retries

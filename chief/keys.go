@@ -126,7 +126,8 @@ func (k *keySearch) resize(limit, eventBytes int) {
 	k.count.Store(int64(max(min(limit, searchPageBytes/max(eventBytes, 1)), 1)))
 }
 
-// storage is the engine's access to the event store. It keeps the reads of a keySearch within the service's memory limits.
+// storage is the engine's access to the event store. It keeps the reads of a keySearch within the service's memory
+// limits.
 type storage struct {
 	engine.Storage
 	service *Service

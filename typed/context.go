@@ -22,7 +22,8 @@ import (
 //   - The functions in add, such as the OpenTelemetry plugin's Inject method. They must return the same events in the
 //     same order, and may change only the metadata.
 //
-// [NewEvents.With] and [NewEvents.CausedBy] override them all. The key eventsrcTime is left out, as with NewEvents.With.
+// [NewEvents.With] and [NewEvents.CausedBy] override them all. The key eventsrcTime is left out, as with
+// NewEvents.With.
 //
 // Call MetadataFromContext at startup, because handler contexts carry their event only after the first call in the
 // process. From then on, each handler call costs two more allocations.

@@ -10,7 +10,8 @@ import (
 	"github.com/goeventstore/eventstore/tests/internal/samples"
 )
 
-// Go 1.26 had another implementation of encoding/json, and cannot build the release. So only a sample shows what it stored.
+// Go 1.26 had another implementation of encoding/json, and cannot build the release. So only a sample shows what it
+// stored.
 func TestTheSamplesOfEachGoOpen(t *testing.T) {
 	for _, c := range []struct {
 		version, commit string

@@ -15,8 +15,8 @@ import (
 	"github.com/goeventstore/eventstore/typed"
 )
 
-// From where does a new process build its state? An earlier one has counted each of 10 events as 10, and may have left a
-// snapshot. The new one counts each event that it applies as 1, and there are 3 more.
+// From where does a new process build its state? An earlier one has counted each of 10 events as 10, and may have left
+// a snapshot. The new one counts each event that it applies as 1, and there are 3 more.
 func TestWhereALoadBegins(t *testing.T) {
 	type setup func(*testing.T, *eventstore.Client)
 	truncate := func(before int64) setup {

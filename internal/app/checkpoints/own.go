@@ -17,8 +17,8 @@ const (
 	statisticsType   = "$statistics-report"
 )
 
-// FailureStream returns the stream in which a *listener.Listener records the events that it skips or parks, or "" if its
-// policy has none. Package listener sets it when it is initialized, so that its public API needs no such method.
+// FailureStream returns the stream in which a *listener.Listener records the events that it skips or parks, or "" if
+// its policy has none. Package listener sets it when it is initialized, so that its public API needs no such method.
 var FailureStream func(listener any) string
 
 // Own says which records of $all are not events for one listener, because handling them would cause further records.

@@ -12,9 +12,9 @@
 //
 // A Transaction decides about several streams. It takes turns in their queues too, but never shares a round.
 //
-// A Loader builds states and keeps them in a Cache, and package guard keeps the program from changing them. A Watermark records from which
-// events a state was built. Judge decides whether a cached state or a snapshot may be used, for example after a
-// reconnect, when the server may have been restored from a backup.
+// A Loader builds states and keeps them in a Cache, and package guard keeps the program from changing them. A Watermark
+// records from which events a state was built. Judge decides whether a cached state or a snapshot may be used, for
+// example after a reconnect, when the server may have been restored from a backup.
 //
 // # Terms
 //

@@ -118,8 +118,8 @@ func (l *Loader[S]) rebuild(ctx context.Context, key string, r *Replay[S]) (S, e
 	return l.Load(ctx, key, r)
 }
 
-// Cached returns the cached state of a stream, for a caller that reads no events. It returns nil if there is none, or if
-// the state has personal data that was erased.
+// Cached returns the cached state of a stream, for a caller that reads no events. It returns nil if there is none, or
+// if the state has personal data that was erased.
 func (l *Loader[S]) Cached(ctx context.Context, key string) (none S) {
 	if known := l.Cache.Get(key); known != none && known.entry().Expiry.IsUsable(ctx) {
 		return known
@@ -127,8 +127,8 @@ func (l *Loader[S]) Cached(ctx context.Context, key string) (none S) {
 	return none
 }
 
-// continueCached is Advance for a cached state. The error is ErrOtherEvents if that is nil, or if the result has personal
-// data that was erased.
+// continueCached is Advance for a cached state. The error is ErrOtherEvents if that is nil, or if the result has
+// personal data that was erased.
 func (l *Loader[S]) continueCached(ctx context.Context, key string, known S, r *Replay[S]) (none S, _ error) {
 	if known == none {
 		return none, ErrOtherEvents

@@ -146,8 +146,8 @@ func (r *replica) store(ctx context.Context, request Request[struct{}], count in
 
 func withID(id string) Request[struct{}] { return Request[struct{}]{Stream: "s", ID: id} }
 
-// Replicas with tiny caches and short deadlines repeat each other's requests. Odd seeds also delete events, and even seeds
-// have a hash with many collisions.
+// Replicas with tiny caches and short deadlines repeat each other's requests. Odd seeds also delete events, and even
+// seeds have a hash with many collisions.
 func TestRandomRequestsAreStoredOnce(t *testing.T) {
 	for seed := range uint64(testenv.ByLane(12, 200)) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {

@@ -81,8 +81,8 @@ func (s search) readRest(ctx context.Context, in *index) (*index, error) {
 	return in.with(findings{end: end}), nil // end has the present connection, and comes after any deleted events
 }
 
-// These constants limit the pages of a long stream that are read at the same time. A server closes a connection on which
-// more than 10 MiB wait to be sent.
+// These constants limit the pages of a long stream that are read at the same time. A server closes a connection on
+// which more than 10 MiB wait to be sent.
 const (
 	pagesAtOnce = 16
 	bytesAtOnce = 4 << 20
@@ -180,8 +180,8 @@ func (s search) add(f *findings, events []eventstore.ResolvedEvent, connection i
 // match is an earlier request with the ID that a caller has looked for.
 type match struct {
 	Earlier
-	// isCurrent means that a read has just shown the ID in the request's last event, and a stream that is as long as the
-	// index says.
+	// isCurrent means that a read has just shown the ID in the request's last event, and a stream that is as long as
+	// the index says.
 	isCurrent bool
 }
 

@@ -13,8 +13,8 @@ import (
 // ErrReplayed means that a group may have replayed messages that are not finished.
 var ErrReplayed = errors.New("replayed messages may still be waiting, and they exist only in the server's memory")
 
-// LastReplay returns the metadata of a group's parked stream if it shows a replay, and otherwise nil. A replay truncates
-// that stream and sets its ACL, which a discard or a delete does not.
+// LastReplay returns the metadata of a group's parked stream if it shows a replay, and otherwise nil. A replay
+// truncates that stream and sets its ACL, which a discard or a delete does not.
 func LastReplay(ctx context.Context, c *eventstore.Client, s *Settings, opts ...eventstore.CallOption) (*eventstore.Event, error) {
 	metadata, err := LastEvent(ctx, c, "$$"+Prefix+s.Stream+"::"+s.Name+ParkedSuffix, opts...)
 	if metadata == nil || !bytes.Contains(metadata.Data, []byte(`"$acl"`)) {

@@ -120,8 +120,8 @@ func (s *survey) add(p *plan, value unsafe.Pointer, side marks) {
 	}
 }
 
-// identityOf returns a comparable value for a variable of a func, a channel or an unsafe.Pointer. Go cannot compare funcs,
-// but whatever their representation is, two variables with the same bytes hold the same func.
+// identityOf returns a comparable value for a variable of a func, a channel or an unsafe.Pointer. Go cannot compare
+// funcs, but whatever their representation is, two variables with the same bytes hold the same func.
 func identityOf(variable reflect.Value) any {
 	if variable.Kind() == reflect.Func {
 		return *(*[unsafe.Sizeof(func() {})]byte)(addressOf(variable))
@@ -129,8 +129,8 @@ func identityOf(variable reflect.Value) any {
 	return variable.UnsafePointer()
 }
 
-// isOfConstant reports whether a func is a method of a UUID or a time, such as e.Event.ID.String. It has its own copy of
-// the receiver and never changes it, so states can share it. Go does not tell what any other func has captured.
+// isOfConstant reports whether a func is a method of a UUID or a time, such as e.Event.ID.String. It has its own copy
+// of the receiver and never changes it, so states can share it. Go does not tell what any other func has captured.
 func isOfConstant(f reflect.Value) bool {
 	name := runtime.FuncForPC(f.Pointer()).Name()
 	return strings.HasPrefix(name, "github.com/google/uuid.UUID.") || strings.HasPrefix(name, "time.Time.")
@@ -203,7 +203,8 @@ func (s *survey) findAliases() {
 	s.blocks = overlapsOf(blocks)
 }
 
-// overlapsOf joins the blocks that overlap, as a slice does with a pointer to one of its elements, and drops the others.
+// overlapsOf joins the blocks that overlap, as a slice does with a pointer to one of its elements, and drops the
+// others.
 func overlapsOf(blocks []block) (joined []block) {
 	slices.SortFunc(blocks, func(a, b block) int {
 		if a.at != b.at {

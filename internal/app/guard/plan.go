@@ -29,8 +29,8 @@ type ref struct {
 	elem  *plan // of a map, a pointer or a slice; the last two count the elements of an array one by one
 	count int   // how many elem one element of the pointer or slice has
 
-	// lock is the offset of a pointer to a lock beside the reference, or noLock. If that lock comes from outside, so does
-	// the reference, and other goroutines may be changing what is behind it.
+	// lock is the offset of a pointer to a lock beside the reference, or noLock. If that lock comes from outside, so
+	// does the reference, and other goroutines may be changing what is behind it.
 	lock int
 }
 

@@ -9,8 +9,8 @@ import (
 // This file keeps a read model from writing erased data back with a key that it has cached. A key is erased before the
 // event that announces it is appended. So a key that was read after that event has arrived is safe, and no other is.
 
-// Moment orders the reads of keys and the announcements of one process. It is a counter, because two readings of a clock
-// can be equal.
+// Moment orders the reads of keys and the announcements of one process. It is a counter, because two readings of a
+// clock can be equal.
 type Moment int64
 
 var (
@@ -45,8 +45,8 @@ func Announce() {
 	announced.Store(now.Add(1))
 }
 
-// Notice announces an event of Registry.Erase when the process meets it for the first time, and ignores any other event.
-// If it did that each time, no state of a stream with such an event could stay in a cache.
+// Notice announces an event of Registry.Erase when the process meets it for the first time, and ignores any other
+// event. If it did that each time, no state of a stream with such an event could stay in a cache.
 //
 // Call it for all events of a page before decrypting any, so that a page costs at most one more read of each key.
 func Notice(id [16]byte, metadata []byte) {
@@ -93,8 +93,9 @@ func (m Moment) IsFresh(ctx context.Context) bool {
 func (m Moment) isBeforeAnnouncement() bool { return int64(m) < announced.Load() }
 
 // IsUsable reports whether a value may be handed to the owner of ctx. Call it after the events of the value were read,
-// because one of them may announce an erasure. If the keys of the value are stale, it reads them again, which is cheaper
-// than reading all events again. If it returns false, compute the value anew, which also reports a failing key store.
+// because one of them may announce an erasure. If the keys of the value are stale, it reads them again, which is
+// cheaper than reading all events again. If it returns false, compute the value anew, which also reports a failing key
+// store.
 func (e *Expiry) IsUsable(ctx context.Context) bool {
 	if e.set() == nil || e.ReadAt.IsFresh(ctx) {
 		return true

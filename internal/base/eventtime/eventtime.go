@@ -120,8 +120,8 @@ func unescape(quoted []byte) []byte {
 
 func skipSpace(b []byte) []byte { return bytes.TrimLeft(b, " \t\r\n") }
 
-// usualTime parses b if that is a time as the library writes it, followed by the end of a string and of an object. A load
-// does this for each event, and package time needs twice as long.
+// usualTime parses b if that is a time as the library writes it, followed by the end of a string and of an object. A
+// load does this for each event, and package time needs twice as long.
 func usualTime(b []byte) (t time.Time, isUsual bool) {
 	const seconds = len("2006-01-02T15:04:05")
 	if len(b) < seconds+len(`Z"`) || b[4] != '-' || b[7] != '-' || b[10] != 'T' || b[13] != ':' || b[16] != ':' {

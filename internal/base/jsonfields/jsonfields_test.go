@@ -20,7 +20,8 @@ import (
 	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 )
 
-// The judge is encoding/json. It must write exactly the stored fields of the list, and decode each key into its receiver.
+// The judge is encoding/json. It must write exactly the stored fields of the list, and decode each key into its
+// receiver.
 func TestTheListAgreesWithEncodingJSON(t *testing.T) {
 	for seed := range faultnet.Seeds(t, testenv.ByLane(5, 200)) {
 		g := &generator{Rand: rand.New(rand.NewPCG(seed, 0))}

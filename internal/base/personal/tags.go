@@ -30,8 +30,8 @@ func IsMistyped(f reflect.StructField, event reflect.Type) bool {
 	return exists
 }
 
-// FieldNamed returns the field of a struct that a tag means by a Go name. That is the field that Go selects, or else the
-// only one with that name among the fields that JSON stores, which include those behind the option embed.
+// FieldNamed returns the field of a struct that a tag means by a Go name. That is the field that Go selects, or else
+// the only one with that name among the fields that JSON stores, which include those behind the option embed.
 func FieldNamed(event reflect.Type, name string) (f reflect.StructField, exists bool) {
 	if f, exists := event.FieldByName(name); exists {
 		return f, true
