@@ -36,7 +36,7 @@ func otherMembers(metadata []byte) (members []byte, isObject bool) {
 		return nil, false
 	}
 
-	if bytes.Contains(object, []byte(`"`+Key+`"`)) {
+	if bytes.Contains(object, member) {
 		var all map[string]json.RawMessage
 		_ = json.Unmarshal(object, &all) // neither call can fail for a valid object
 		delete(all, Key)
