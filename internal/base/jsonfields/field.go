@@ -121,5 +121,5 @@ func canHoldKeys(t reflect.Type) bool {
 // unexported one.
 func needsMethods(t reflect.Type, given options) bool {
 	callsIsZero := given.omitZero && reflect.PointerTo(t).Implements(reflect.TypeFor[interface{ IsZero() bool }]())
-	return IsV2 && (HasMethods(t) || callsIsZero)
+	return HasMethods(t) || callsIsZero
 }

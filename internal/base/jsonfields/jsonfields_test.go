@@ -1,5 +1,3 @@
-//go:build goexperiment.jsonv2
-
 package jsonfields_test
 
 import (

@@ -13,7 +13,7 @@ func MarshalsJSON(t reflect.Type) bool {
 
 // MarshalsText reports whether a type has a method that encodes it as a string: AppendText or MarshalText.
 func MarshalsText(t reflect.Type) bool {
-	appends := IsV2 && t.Implements(reflect.TypeFor[encoding.TextAppender]())
+	appends := t.Implements(reflect.TypeFor[encoding.TextAppender]())
 	return appends || t.Implements(reflect.TypeFor[encoding.TextMarshaler]())
 }
 
@@ -53,12 +53,11 @@ func HasMethods(t reflect.Type) bool {
 	return Marshals(pointer) || Unmarshals(pointer)
 }
 
-// takesJSONText reports whether a method exists and takes an encoder or decoder of package jsontext. It compares the
-// package path, because jsontext cannot be imported with GOEXPERIMENT=nojsonv2.
+// takesJSONText reports whether a method exists and takes an encoder or decoder of package jsontext.
 func takesJSONText(m reflect.Method, exists bool) bool {
 	if !exists || m.Type.NumIn() == 0 {
 		return false
 	}
 	last := m.Type.In(m.Type.NumIn() - 1)
-	return last.Kind() == reflect.Pointer && last.Elem().PkgPath() == jsontextPath
+	return last.Kind() == reflect.Pointer && last.Elem().PkgPath() == "encoding/json/jsontext"
 }

@@ -1,17 +1,10 @@
 package jsonfields
 
 import (
-	"encoding/json"
-	"reflect"
 	"strings"
 
 	"github.com/goeventstore/eventstore/internal/base/lazy"
 )
-
-// IsV2 is true if encoding/json is built on encoding/json/v2, which it is unless GOEXPERIMENT has nojsonv2.
-var IsV2 = reflect.TypeFor[json.RawMessage]().PkgPath() == jsontextPath
-
-const jsontextPath = "encoding/json/jsontext"
 
 var (
 	identifier   = lazy.Regexp(`^[\pL_][\pL\pN_]*`)
@@ -21,14 +14,10 @@ var (
 
 // nameIn returns the name that the first part of a tag gives its field, or "" if it gives none.
 func nameIn(part string) string {
-	switch {
-	case !IsV2 && !nameBeforeV2().MatchString(part):
-		return ""
-	case strings.ContainsAny(part, "\\'\"`"): // these are reserved, so a name cannot be quoted
+	if strings.ContainsAny(part, "\\'\"`") { // these are reserved, so a name cannot be quoted
 		return identifier().FindString(part)
-	default:
-		return string([]rune(part)) // each byte that is not UTF-8 becomes U+FFFD
 	}
+	return string([]rune(part)) // each byte that is not UTF-8 becomes U+FFFD
 }
 
 // options has the options of a tag that can decide whether a field has a key, and which keys it receives.
@@ -36,10 +25,6 @@ type options struct{ embed, strictCase, ignoreCase, omitZero bool }
 
 // optionsIn parses the parts of a tag that follow its name. Whatever follows an option in its part is ignored.
 func optionsIn(parts []string) (o options) {
-	if !IsV2 {
-		return o
-	}
-
 	for _, part := range parts {
 		option := identifier().FindString(part)
 		if value, isCase := strings.CutPrefix(part, "case:"); isCase {
@@ -65,6 +50,5 @@ func optionsIn(parts []string) (o options) {
 //
 // Stored checksums depend on the result, so it must never change for a tag.
 func (f Field) IsMovedByV2() bool {
-	isNew := embedOption().MatchString(f.TagText) || !nameBeforeV2().MatchString(f.TagName)
-	return IsV2 && isNew
+	return embedOption().MatchString(f.TagText) || !nameBeforeV2().MatchString(f.TagName)
 }

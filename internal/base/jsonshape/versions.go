@@ -46,9 +46,9 @@ func hasMethodsBeforeV2(t reflect.Type) bool {
 	return marshalsBeforeV2(pointer) || unmarshals
 }
 
-// tagVersion returns a marker for a field whose JSON key may differ under encoding/json/v2, if this binary uses v2. The
-// marker changes the type's checksum, so data saved under the other JSON version is rejected. Otherwise that data would
-// load with the field silently left zero.
+// tagVersion returns a marker for a field whose JSON key may differ under encoding/json/v2. The marker changes the
+// type's checksum, so data saved by an older Go is rejected. Otherwise that data would load with the field silently
+// left zero.
 func tagVersion(f jsonfields.Field) string {
 	if f.IsMovedByV2() {
 		return "v2"
@@ -73,9 +73,6 @@ func DeclaredAs(t reflect.Type) (path, name string) {
 }
 
 func withoutV2Names(name string) string {
-	if !jsonfields.IsV2 {
-		return name
-	}
 	// Replace jsontext.Value with its old name, json.RawMessage. ${1} handles names that include the import path:
 	// List[encoding/json/jsontext.Value] becomes List[encoding/json.RawMessage].
 	return rawMessageInV2().ReplaceAllString(name, "${1}json.RawMessage")
