@@ -5,6 +5,14 @@ import (
 	"github.com/goeventstore/eventstore/internal/base/eventtime"
 )
 
+func init() {
+	eventtime.InPlace = func(registry any) any {
+		changed := *registry.(*Registry[any])
+		changed.ownsEvents = true
+		return &changed
+	}
+}
+
 // eventsPerBlock is the largest number of copies in one allocation, which comes to about 4 KiB.
 const eventsPerBlock = 30
 
@@ -13,6 +21,7 @@ const eventsPerBlock = 30
 //
 // The zero value allocates each copy on its own, so that an event of a subscription keeps no other in memory.
 type timedCopies struct {
+	inPlace  bool               // no copy is needed
 	expected int                // how many more events of a page or a batch will be passed to withWriterTime
 	block    []eventstore.Event // the unused rest of the last allocation
 }
@@ -27,6 +36,11 @@ func (c *timedCopies) withWriterTime(e *eventstore.Event) *eventstore.Event {
 
 	written, found := eventtime.In(e.Metadata)
 	if !found || written.Equal(e.Created) {
+		return e
+	}
+
+	if c.inPlace {
+		e.Created = written
 		return e
 	}
 

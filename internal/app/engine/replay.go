@@ -2,7 +2,6 @@ package engine
 
 import (
 	"context"
-	"errors"
 
 	"github.com/google/uuid"
 
@@ -17,9 +16,9 @@ import (
 // Replay says which events of a stream are applied to a state, and what else happens on the way.
 type Replay[S State] struct {
 	Span
-	// Visit is optional. It is called after each event that was applied, and returns false to end the replay. The state
-	// is valid only during the call.
-	Visit func(state S, e typed.Event[any]) bool
+	// Visit is optional. It is called after each event that was applied, and its error ends the replay. The state is
+	// valid only during the call.
+	Visit func(state S, e typed.Event[any]) error
 
 	halftime halftime // when to save a snapshot on the way
 	spacing  int64    // if not 0, the state after each such number of events is added to kept
@@ -39,9 +38,6 @@ func (o Origin) DecodeAgain(e eventstore.ResolvedEvent) func() (any, error) {
 		return again.Value, err
 	}
 }
-
-// errVisited ends a read when Replay.Visit has seen all the events that it needs.
-var errVisited = errors.New("no further event is needed")
 
 // Advance reads the events after a state, and returns the state with them. If a page cannot be read, it returns the
 // state that it has reached along with the error.
@@ -67,8 +63,6 @@ func (l *Loader[S]) Advance(ctx context.Context, key string, from S, r *Replay[S
 	}
 
 	switch {
-	case errors.Is(stopped, errVisited):
-		return a.state, nil
 	case stopped != nil || IsDeletion(err):
 		return none, err
 	case r.Tail > 0 && a.endsUndecoded: // the last event was to hold the whole state, so the older ones are needed too
@@ -95,12 +89,13 @@ type advance[S State] struct {
 
 // addPage decodes a page of events, and applies them to the state.
 func (a *advance[S]) addPage(ctx context.Context, page []eventstore.ResolvedEvent) error {
-	if a.Streams.isServer() {
-		setTimes(page)
+	registry := a.registry
+	if a.Streams.isServer() { // only then is it known that no other reader has the page
+		registry = eventtime.InPlace(registry).(*typed.Registry[any])
 	}
 
 	rest := page
-	for e, err := range typed.EventsOfPage(a.registry, page) {
+	for e, err := range typed.EventsOfPage(registry, page) {
 		if err != nil {
 			return err
 		}
@@ -113,16 +108,6 @@ func (a *advance[S]) addPage(ctx context.Context, page []eventstore.ResolvedEven
 
 	a.passUndecoded(rest, End)
 	return nil
-}
-
-// setTimes gives events the times of their writers in place, which saves package typed a copy of each one. No other
-// reader may have the page, and only for a server is that known.
-func setTimes(page []eventstore.ResolvedEvent) {
-	for _, e := range page {
-		if e.Event != nil {
-			e.Event.Created = TimeOf(e.Event)
-		}
-	}
 }
 
 // passUndecoded includes the events before a number, which the registry has left out, and returns the others.
@@ -150,8 +135,10 @@ func (a *advance[S]) add(ctx context.Context, e typed.Event[any]) error {
 		return err
 	}
 
-	if r.Visit != nil && !r.Visit(a.state, e) {
-		return errVisited
+	if r.Visit != nil {
+		if err := r.Visit(a.state, e); err != nil {
+			return err
+		}
 	}
 	if r.halftime.isSet() && a.Model.IsSnapshotDue(a.state) && r.halftime.take(ctx) {
 		a.Model.SaveHalfway(ctx, a.key, a.state)
