@@ -23,6 +23,10 @@ type Seat struct {
 	Strain Severity `json:"strain,omitzero"`
 	// View is a checksum of the layout and all membership records, if this instance reads them for the others.
 	View string `json:"view,omitzero"`
+	// LockKey names an advisory lock that the instance holds in PostgreSQL for as long as it lives. LockedAt is when it
+	// took that lock, in Unix milliseconds by the database's clock, or 0 if it has none.
+	LockKey  uint16 `json:"lockKey,omitzero"`
+	LockedAt int64  `json:"lockedAt,omitzero"`
 }
 
 // Severity says how unhealthy an instance is. A higher value is worse.
