@@ -87,6 +87,8 @@ func TestTheDescriptionOfAListener(t *testing.T) {
 	requireSameKeys(t, `{"listener":{"name":"n","stream":"$all","from":"end","picks":true,"storePrefix":"checkpoint-",
 		"filter":{"byType":true,"regexp":"^a","prefixes":["a"],"category":"a","categories":["a","b"]},"state":"paused","problem":"the handler fails",
 		"handled":"after C:5/P:5","furthest":"after C:7/P:7","advancedAt":"2026-01-02T03:04:05Z"}}`)
+	requireSameKeys(t, `{"listener":{"name":"lots_v2_m5d2w7hc","stream":"$all","build":{"model":"lots","lineage":"lots_v1_k3x7q2ab",
+		"startedAt":"2026-01-02T03:04:05Z","caughtUpAt":"2026-01-02T03:09:05Z"}}}`)
 	requireSameKeys(t, read(t, filepath.Join(root, "813cd9ca", "report", recordFile)))
 	require.Equal(t, []string{"listener_report-", "exited", "waiting"}, []string{checkpoints.ReportPrefix, checkpoints.Exited, checkpoints.Waiting})
 }
