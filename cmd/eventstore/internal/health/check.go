@@ -46,8 +46,8 @@ type Server struct {
 type Checker struct {
 	// StalledAfter is how long an event may wait without any progress before that is a problem.
 	StalledAfter time.Duration
-	// Listeners names the checkpoint streams of the listeners to check. If it is empty, Check searches the log for
-	// them.
+	// Listeners selects the listeners to check, each by its checkpoint stream or by the name of its model. If it is
+	// empty, Check searches the log for them.
 	Listeners []string
 
 	once sync.Once
@@ -63,7 +63,7 @@ type check struct {
 	*Checker
 	Server
 
-	requested []string // the streams of the listeners to check; if it is empty, we search the log for listeners
+	requested []string // the streams or models of the listeners to check; if it is empty, we search the log for all
 	startedAt time.Time
 	slots     chan struct{} // a semaphore that limits concurrent requests
 

@@ -7,6 +7,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/google/uuid"
@@ -33,6 +34,9 @@ type storedListener struct {
 	written   time.Time // when the record was written; for a generation of a feed, when the feed's lease was
 	usesLease bool      // the listener acquires a lease when it runs
 	feed      string    // for a generation of a feed, the stream that stores the feed's lease
+
+	readErr       error // why readEach could not read the stream
+	isUnrequested bool  // it is a build that the user has not named, and is checked only to judge those that were named
 }
 
 // hasValidLease reports whether an instance of the listener holds an unexpired lease.
@@ -82,17 +86,14 @@ func (k *check) checkListeners(ctx context.Context, projections []admin.Projecti
 		return
 	}
 
-	streams, isSearched := slices.Clone(k.requested), false
+	streams, isSearched := k.requested, false
 	if len(streams) == 0 {
 		streams, isSearched = k.findListeners(ctx, projections)
 	}
-	slices.Sort(streams)
-
-	found := make([]storedListener, 0, len(streams))
-	for _, stream := range slices.Compact(streams) {
-		found = append(found, storedListener{stream: stream})
+	found := k.readEach(ctx, streams)
+	if len(k.requested) > 0 && needsBuilds(found) {
+		found = k.addBuilds(ctx, found, projections)
 	}
-	each(found, func(l *storedListener) { k.withSlot(func() { k.load(ctx, l) }) })
 	if isSearched && !slices.ContainsFunc(found, func(l storedListener) bool { return !l.written.IsZero() }) {
 		k.report.Hint = "No listener reports to this server. To see one here, set Report in its listener.Config."
 	}
@@ -100,30 +101,60 @@ func (k *check) checkListeners(ctx context.Context, projections []admin.Projecti
 	feeds := map[string]bool{}
 	for i := range found {
 		feeds[found[i].feed] = true
+		k.addIfUnread(&found[i])
 	}
-	each(found, func(l *storedListener) {
-		if !l.written.IsZero() && !feeds[l.stream] && !slices.ContainsFunc(found, l.isReplacedBy) {
-			k.add(k.checkListener(ctx, *l).Item)
-		}
+	listed := slices.DeleteFunc(slices.Clone(found), func(l storedListener) bool {
+		return l.written.IsZero() || feeds[l.stream] || slices.ContainsFunc(found, l.isReplacedBy)
 	})
+	for _, r := range k.checkEach(ctx, listed) {
+		if !r.stored.isUnrequested {
+			k.add(r.Item)
+		}
+	}
 }
 
-// load reads a listener's last known state into l, and leaves l.written zero if there is none. Instead of returning
-// errors, it adds them to the health report. Finding nothing is an error only if the user named this listener.
-func (k *check) load(ctx context.Context, l *storedListener) {
+// readEach reads the last known state of the listener in each stream. Where there is none, written is zero.
+func (k *check) readEach(ctx context.Context, streams []string) []storedListener {
+	found := make([]storedListener, 0, len(streams))
+	for _, stream := range slices.Compact(slices.Sorted(slices.Values(streams))) {
+		found = append(found, storedListener{stream: stream})
+	}
+	each(found, func(l *storedListener) {
+		k.withSlot(func() { l.readErr = k.read(ctx, l) })
+	})
+	return found
+}
+
+// addIfUnread adds an item to the report if the state of a listener could not be read. Finding nothing is an error only
+// if the user named this listener.
+func (k *check) addIfUnread(l *storedListener) {
 	item := Item{Kind: Listener, Name: l.stream, CheckpointStream: l.stream}
-	switch err := k.read(ctx, l); {
-	case err != nil:
+	switch {
+	case l.readErr != nil:
 		item.set(Unknown, false, "Its checkpoint could not be read.")
-		k.addUnknown("The state", &item, err)
+		k.addUnknown("The state", &item, l.readErr)
 		k.add(item)
 		k.mu.Lock()
 		defer k.mu.Unlock()
 		k.report.Incomplete = true
 	case l.written.IsZero() && len(k.requested) > 0:
-		item.set(Missing, true, "This stream contains no checkpoint; start the listener, or check the store's prefix and the listener's name.")
+		item.set(Missing, true, "This stream contains no checkpoint, and no model of this name was found; "+
+			"start the listener, or check the store's prefix and the listener's name.")
 		k.add(item)
 	}
+}
+
+// checkEach checks the listeners concurrently, and then marks those that are old builds of a model.
+func (k *check) checkEach(ctx context.Context, listeners []storedListener) []*ListenerReport {
+	reports := make([]*ListenerReport, len(listeners))
+	var running sync.WaitGroup
+	for i := range listeners {
+		running.Go(func() { reports[i] = new(k.checkListener(ctx, listeners[i])) })
+	}
+	running.Wait()
+
+	markOldBuilds(reports)
+	return reports
 }
 
 // read fills l with the latest state stored in the stream l.stream. If that fails, l is unchanged.
@@ -201,6 +232,7 @@ func (k *check) checkListener(ctx context.Context, first storedListener) Listene
 			return false
 		}
 		if !now.written.IsZero() { // keep the old record if the listener has just been deleted
+			now.isUnrequested = l.isUnrequested
 			*l = now
 			s = k.listenerSample(ctx, &now)
 		}
@@ -255,6 +287,9 @@ func (k *check) listenerSample(ctx context.Context, l *storedListener) sample {
 	}
 
 	s.Name = d.Name
+	if d.Build != nil {
+		s.Model = d.Build.Model
+	}
 	s.Stream = d.Stream
 	s.progressed = d.Advanced
 	s.counters = map[string]int64{"position": counterOf(l.Reached())}

@@ -30,10 +30,15 @@ type ListenerReport struct {
 	AllCauses     []Cause // every error, each with its failed events
 	FailureStream string  // the stream to pass to listener.Failures; empty if the policy has none
 	FailuresErr   error   // set if not all failure records could be read
+
+	Builds []Item // if the listener is a build of a model, the builds of that model, in the order of a Report
+
+	stored storedListener // the last record that the check has read
 }
 
 // CheckListener returns the state of the listener whose checkpoint or report is in stream, within the same time limit
-// as Check. Its error matches eventstore.ErrStreamNotFound if the stream has neither. s.Client must not be nil.
+// as Check. For the name of a model, it returns the build that Check lists first. Its error matches
+// eventstore.ErrStreamNotFound if it finds no such listener. s.Client must not be nil.
 func (c *Checker) CheckListener(ctx context.Context, s Server, stream string) (ListenerReport, error) {
 	var r ListenerReport
 	var readErr error
@@ -51,20 +56,44 @@ func (c *Checker) CheckListener(ctx context.Context, s Server, stream string) (L
 }
 
 func (k *check) checkOnly(ctx context.Context, stream string) (ListenerReport, error) {
-	l := storedListener{stream: stream}
-	if stream != "" && stream != eventstore.AllStreams {
-		err := k.read(ctx, &l)
-		if err != nil {
-			return ListenerReport{}, err
-		}
-	}
-	if l.written.IsZero() {
-		return ListenerReport{}, fmt.Errorf("no listener has a report or a checkpoint in %.200q: %w", stream, eventstore.ErrStreamNotFound)
+	notFound := fmt.Errorf("no listener has a report or a checkpoint in %.200q: %w", stream, eventstore.ErrStreamNotFound)
+	if stream == "" || stream == eventstore.AllStreams {
+		return ListenerReport{}, notFound
 	}
 
-	r := k.checkListener(ctx, l)
+	found := k.readEach(ctx, k.requested)
+	if needsBuilds(found) {
+		found = k.addBuilds(ctx, found, k.projectionsForSearch(ctx))
+	}
+	switch {
+	case found[0].readErr != nil:
+		return ListenerReport{}, found[0].readErr
+	case found[0].written.IsZero():
+		return ListenerReport{}, notFound
+	}
+
+	reports := k.checkEach(ctx, found)
+	slices.SortFunc(reports, func(a, b *ListenerReport) int { return compareItems(&a.Item, &b.Item) })
+	r := reports[slices.IndexFunc(reports, func(r *ListenerReport) bool { return !r.stored.isUnrequested })]
 	k.checkSource(ctx, &r.Item)
-	return r, nil
+
+	if r.Model != "" {
+		for _, build := range reports {
+			r.Builds = append(r.Builds, build.Item)
+		}
+	}
+	return *r, nil
+}
+
+// projectionsForSearch returns the server's projections, or nil if they cannot be listed. The search for listeners
+// works without them, but may take longer.
+func (k *check) projectionsForSearch(ctx context.Context) []admin.Projection {
+	leader, err := k.Admin(ctx)
+	if err != nil {
+		return nil
+	}
+	list, _ := leader.Projections(ctx)
+	return list
 }
 
 // checkSource flags a consumer whose stream, such as $ce-order, stays empty because the system projection that writes
@@ -90,6 +119,7 @@ func (k *check) checkSource(ctx context.Context, item *Item) {
 
 // describe copies the details of a listener's stored record into the report.
 func (r *ListenerReport) describe(l *storedListener) {
+	r.stored = *l
 	r.IsReport = l.isReport()
 	r.Written = l.written
 	r.Owner = l.Owner

@@ -102,6 +102,22 @@ module.exports = async function listeners({site, page, text, texts, until, see, 
   await openReport('unknown', 'no listener has a report or a checkpoint in "listener_report-unknown"');
   await look('listener-unknown');
 
+  // The builds of a model appear under its name, and only the one that has failed is a problem.
+  await open('listeners', 'lots_v1_k3x7q2ab');
+  assert.deepEqual((await texts('.problems h3')).filter(title => title.includes('lots')), ['listener lots lots_v3_b4n6r3te on refunds']);
+  assert.match(await text(), /lots lots_v2_m5d2w7hc\s+ok\s.*lots lots_v1_k3x7q2ab\s+Another build has replaced it[^\n]*\s+old\s/s);
+  await look('builds');
+  await go(() => click('lots_v1_k3x7q2ab'), 'Builds of lots');
+  assert.equal(await loudest(), 'old');
+  assert.equal(await page.title(), 'lots – eventstore');
+  assert.doesNotMatch(await text(), /Stuck at|unknown type|Progress|partitions/);
+  assert.deepEqual(await texts('td[data-title=Verdict]'), ['stopped', 'ok', 'old']);
+  await look('build-old');
+  await go(() => click('lots_v2_m5d2w7hc'), 'Caught up');
+  await open('listener?stream=lots', 'no such column');
+  assert.match(await text(), /Build\s+lots_v3_b4n6r3te/);
+  await look('build-failed');
+
   // The records of all these listeners appear in "All events" only with the system events, also on live and older pages.
   const types = async () => new Set(await texts('.events .type'));
   const places = async () => (await texts('.events .place')).join('\n');

@@ -33,6 +33,7 @@ func stageListeners(t *testing.T, grpc bool) (web, api string) {
 	age.Store(int64(incidents.Age))
 	s.Append("refunds", 8)
 	s.Report("dead", incidents.Object{"stream": "refunds", "handled": "after 2", "progress": 0.375, "remainingSeconds": 200, "problem": "events are held"})
+	stageBuilds(s)
 	age.Store(0)
 	require.NoError(t, s.Admin.CreateUser(t.Context(), admin.NewUser{Login: "guest", FullName: "Guest", Password: "welcome"}))
 	for n := range 12 {
@@ -83,4 +84,21 @@ func stageListeners(t *testing.T, grpc bool) (web, api string) {
 		return held == 19 && err == nil && strings.Contains(string(report.Event.Data), "caught up")
 	})
 	return pageOf(t, s), s.Server.HTTPURL()
+}
+
+// stageBuilds reports three builds of the model "lots": one that was killed, one that serves, and one that has failed.
+func stageBuilds(s *incidents.Scene) {
+	daysAgo := func(days int) time.Time { return time.Now().AddDate(0, 0, -days) }
+	s.Report("lots_v1_k3x7q2ab", incidents.Object{
+		"stream": "refunds", "handled": "after 2", "problem": "the handler fails", "stuck": "3@refunds", "error": "unknown type", "partitions": 4,
+		"build": incidents.Object{"model": "lots", "startedAt": daysAgo(6), "caughtUpAt": daysAgo(5)},
+	})
+	s.Report("lots_v2_m5d2w7hc", incidents.Object{
+		"stream": "refunds", "handled": "after 7", "state": "caught up",
+		"build": incidents.Object{"model": "lots", "startedAt": daysAgo(4), "caughtUpAt": daysAgo(3)},
+	})
+	s.Report("lots_v3_b4n6r3te", incidents.Object{
+		"stream": "refunds", "state": "failed", "error": "no such column",
+		"build": incidents.Object{"model": "lots", "startedAt": daysAgo(2)},
+	})
 }

@@ -3,11 +3,12 @@ import {get, repeat} from './api.js';
 import {chart, record} from './chart.js';
 import {checkpointLink, fact, h, heading, lag, link, number, refill, streamLink, tile} from './dom.js';
 import {failuresPart, ownError, partitions} from './failures.js';
-import {judgment, notChecked} from './status.js';
+import {builds, judgment, notChecked} from './status.js';
 import {age, duration} from './time.js';
 
 function facts(l) {
   return h('dl.card.facts', null,
+    l.model && fact('Build', h('bdi', null, l.name)),
     fact('Stream', l.stream ? streamLink(l.stream) : '?'),
     fact('Checkpoint', checkpointLink(l)),
     fact('Oldest waiting', age(l.oldestWaiting, l.time) || '–'),
@@ -36,18 +37,19 @@ export async function listener(params, signal, progress) {
 
   async function update() {
     const l = await get('listener', {stream: params.stream}, signal);
+    const isOld = l.verdict === 'old'; // its lag and its failures no longer matter, and the reply leaves them out
     const samples = record(l.checkpointStream, l);
     view.classList.toggle('troubled', l.isProblem || l.verdict === 'unknown');
     refill(above,
       judgment(l), ownError(l), facts(l),
-      h('div.tiles', null, tile('Lag', lag(l) ?? '?', chart(samples, 'lag')), progressTile(l)));
+      !isOld && h('div.tiles', null, tile('Lag', lag(l) ?? '?', chart(samples, 'lag')), progressTile(l)));
     failures.update(l);
-    refill(below, partitions(l, params), notChecked(l.notes));
+    refill(below, !isOld && partitions(l, params), builds(l), notChecked(l.notes));
     return l;
   }
 
   progress('Checking the listener…');
-  const {name} = await update();
+  const {name, model} = await update();
   repeat(5000, signal, status, update);
-  return [heading('Listener', name), status, view];
+  return [heading(model ? 'Build of the model' : 'Listener', model ?? name), status, view];
 }

@@ -4,10 +4,11 @@ import {count, h, heading, lag, link, note, number, parkedCount, refill, streamL
 import {age, time} from './time.js';
 
 const kinds = {node: 'Nodes', group: 'Groups', projection: 'Projections', listener: 'Listeners'};
-const quiet = {ok: 'good', disabled: 'off'};
+const quiet = {ok: 'good', disabled: 'off', old: 'off'};
 
-function nameOf({kind, name, stream, checkpointStream}) {
+function nameOf({kind, name, model, stream, checkpointStream}) {
   if (kind === 'group') return link(name, 'group', {stream, name});
+  if (model) return [h('bdi', null, model), ' ', h('span.build', null, link(name, 'listener', {stream: checkpointStream}))];
   return checkpointStream ? link(name, 'listener', {stream: checkpointStream}) : h('bdi', null, name);
 }
 
@@ -24,11 +25,13 @@ function unhandled({parked = 0, held = 0, skipped = 0, parkedIsLowerBound}) {
     .filter(([, n]) => n > 0).map(([title, n]) => [title, number(n) + (parkedIsLowerBound ? '+' : '')]);
 }
 
+const lagOf = item => item.verdict === 'old' ? '' : lag(item) ?? '?';
+
 // figures returns the titles and the values of what is measured for a kind of item.
 const figures = (item, now) => [
   ...item.kind === 'group' ? [['Consumers', item.consumers?.toString()], ['Parked', parkedCount(item.parked)]] : [],
   ...item.kind === 'listener' ? unhandled(item) : [],
-  ...item.kind === 'node' ? [] : [['Lag', lag(item) ?? '?'], ['Oldest waiting', age(item.oldestWaiting, now)]],
+  ...item.kind === 'node' ? [] : [['Lag', lagOf(item)], ['Oldest waiting', age(item.oldestWaiting, now)]],
 ];
 
 const failures = item => item.failures?.map(text => h('p.detail', null, h('bdi', null, text)));
@@ -48,6 +51,13 @@ function systemProjections(items) {
   return parts.length > 0 && h('p.note.system', null, 'System projections:',
     parts.map(some => [' ', verdict(some[0]), ' ', some.map(item => item.name).join(', ')]));
 }
+
+// builds shows the builds of a model in the view of one of them.
+export const builds = ({model, builds: items = [], time: now}) => items.length > 1 && [
+  h('h2.part', null, 'Builds of ', h('bdi', null, model)),
+  table(['Build', 'Verdict', ' Lag', ' Oldest waiting'], items.map(item =>
+    [link(item.name, 'listener', {stream: item.checkpointStream}), verdict(item), lagOf(item), age(item.oldestWaiting, now)])),
+];
 
 // section shows the items of one kind that are no problem.
 function section(kind, items, now) {
