@@ -23,8 +23,9 @@ type Readiness struct {
 	view    *View
 	isReady atomic.Bool
 
-	mu    sync.Mutex
-	check context.Context //nolint:containedctx // done once the latest check is over; nil before the first
+	mu     sync.Mutex
+	check  context.Context //nolint:containedctx // done once the latest check is over; nil before the first
+	reason error           // why the last check that is over has failed
 }
 
 // NewReadiness returns a Readiness for the listener that v observes. It makes no request.
@@ -54,9 +55,30 @@ func (r *Readiness) StartCheck(ctx context.Context) {
 
 func (r *Readiness) run(ctx context.Context) {
 	cfg := r.view.cfg
-	limited, cancel := context.WithTimeout(ctx, readinessTimeout)
-	defer cancel()
+	isAdvancing, err := r.view.checkReady(ctx)
+	if err != nil && !errors.Is(err, eventstore.ErrClosed) {
+		level := slog.LevelWarn
+		if isAdvancing { // that is normal during a rebuild
+			level = slog.LevelInfo
+		}
+		cfg.Logger.LogAttrs(ctx, level, "a read model is not ready",
+			slog.String("listener", cfg.Name), slog.Any("err", r.view.wrapError("catch up", err)))
+	}
 
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.reason = err
+	r.isReady.Store(err == nil)
+}
+
+// CheckReady makes one check of a Readiness in the caller's goroutine, and logs nothing.
+func (v *View) CheckReady(ctx context.Context) error {
+	_, err := v.checkReady(ctx)
+	return err
+}
+
+// checkReady also reports whether the read model has made progress during the check.
+func (v *View) checkReady(ctx context.Context) (isAdvancing bool, _ error) {
 	var first, last float64 // the fraction of the stream that was handled at the first poll, and at the latest
 	isMeasured := false
 	lacks := func(ctx context.Context, m *measurement, goal *searchResult) error {
@@ -65,19 +87,38 @@ func (r *Readiness) run(ctx context.Context) {
 			first = last
 			isMeasured = true
 		}
-		return r.view.lacksIgnoringHeld(ctx, m, goal)
+		return v.lacksIgnoringHeld(ctx, m, goal)
 	}
 
-	err := timing.WhileOpen(limited, cfg.Client, func(ctx context.Context) error { return r.view.catchUp(ctx, lacks) })
-	if err != nil && !errors.Is(err, eventstore.ErrClosed) {
-		level := slog.LevelWarn
-		if last > first { // the read model is making progress, which is normal during a rebuild
-			level = slog.LevelInfo
+	err := timing.WhileOpen(ctx, v.cfg.Client, func(ctx context.Context) error {
+		limited, cancel := context.WithTimeout(ctx, readinessTimeout)
+		defer cancel()
+
+		if err := v.catchUp(limited, lacks); err != nil {
+			return err
 		}
-		cfg.Logger.LogAttrs(ctx, level, "a read model is not ready",
-			slog.String("listener", cfg.Name), slog.Any("err", r.view.wrapError("catch up", err)))
+		return v.awaitComplete(ctx)
+	})
+	return last > first, err
+}
+
+// awaitComplete waits until the build of a model that has caught up is known to lack no event. That can take as long as
+// reading all its events.
+func (v *View) awaitComplete(ctx context.Context) error {
+	if v.cfg.Model == nil {
+		return nil
 	}
-	r.isReady.Store(err == nil)
+	return v.cfg.Model.Complete(ctx)
+}
+
+// IsReady reports whether a check has succeeded.
+func (r *Readiness) IsReady() bool { return r.isReady.Load() }
+
+// Reason returns the error of the last check that is over.
+func (r *Readiness) Reason() error {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.reason
 }
 
 // Await waits until the check is over or ctx is done, and reports whether the model is ready. Call StartCheck first.

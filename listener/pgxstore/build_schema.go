@@ -1,0 +1,137 @@
+package pgxstore
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/goeventstore/eventstore/internal/base/sqlerr"
+	"github.com/goeventstore/eventstore/listener/internal/direct"
+	tables "github.com/goeventstore/eventstore/listener/internal/table"
+)
+
+// This file creates the schema of a build, and keeps the DDL and the handlers inside it. The search path cannot do
+// that, because it must have the schemas of the extensions too. So the database is asked afterwards which locks the
+// transaction has taken, which also covers functions, triggers and qualified names.
+
+// checkpointTable is the table of a build that has its checkpoints and leases.
+const checkpointTable = "_checkpoints"
+
+// foreignLocks selects the locks l of this transaction on tables, views and sequences o outside the schema $1. It leaves
+// out those of PostgreSQL itself, which have low OIDs, and temporary ones.
+const foreignLocks = ` FROM pg_catalog.pg_locks l, pg_catalog.pg_identify_object('pg_catalog.pg_class'::regclass, l.relation, 0) o
+	WHERE l.pid = pg_catalog.pg_backend_pid() AND l.relation >= 16384 AND o.type <> 'index' AND o.schema <> $1::text AND o.schema NOT LIKE 'pg\_%'`
+
+// leftSchema says how the DDL of this transaction has reached beyond the schema $1, or returns "". The transaction
+// itself has written the catalog $2.
+//
+// Something that was dropped has no name anymore, but it has an exclusive lock. It was the DDL's own if its OID lies
+// between that of the schema and those of the checkpoint table, which is created last. OIDs wrap around.
+const leftSchema = `SELECT coalesce(
+	(SELECT 'changes the search path' WHERE current_schema() IS DISTINCT FROM $1::text),
+	(SELECT 'creates the extension ' || extname || ' within another statement' FROM pg_extension WHERE extnamespace = own LIMIT 1),
+	(SELECT 'creates the ' || o.type || ' ' || o.identity || ', which all builds would share: remove the schema from its name'
+		FROM pg_depend d, pg_identify_object(d.classid, d.objid, 0) o, pg_identify_object(d.refclassid, d.refobjid, 0) parent
+		WHERE d.xmin = pg_current_xact_id()::xid AND CASE d.refclassid
+			WHEN 'pg_namespace'::regclass THEN parent.identity <> $1::text AND parent.identity NOT LIKE 'pg\_%'
+			WHEN 'pg_class'::regclass THEN d.deptype = 'a' AND parent.schema <> $1::text AND parent.schema NOT LIKE 'pg\_%'
+		END LIMIT 1),
+	(SELECT 'changes the ' || o.type || ' ' || o.identity || ', which is not its own'` + foreignLocks + `
+		AND l.mode NOT IN ('AccessShareLock', 'RowShareLock', 'ShareRowExclusiveLock') AND l.relation <> $2::text::regclass LIMIT 1),
+	(SELECT 'drops or alters something that is not its own: remove DROP ... IF EXISTS, because a build starts empty'
+		FROM pg_locks WHERE pid = pg_backend_pid() AND mode = 'AccessExclusiveLock' AND locktype IN ('relation', 'object')
+		AND classid IS DISTINCT FROM 'pg_constraint'::regclass AND (coalesce(relation, objid)::bigint - own::bigint) & 4294967295 >
+			(SELECT max((oid::bigint - own::bigint) & 4294967295) FROM pg_class WHERE relnamespace = own) LIMIT 1),
+	'') FROM (SELECT $1::text::regnamespace::oid) schema(own)`
+
+// createSchema runs the DDL in a new schema. After an error, the caller must roll back.
+func (b *build) createSchema(ctx context.Context, tx pgx.Tx) error {
+	// Within DO, PostgreSQL refuses a COMMIT, after which the rest would go to another schema. The quotes cannot occur in
+	// the DDL, because the name of the schema is random.
+	outer, inner := "$do_"+b.schema+"$", "$"+b.schema+"$"
+	script := []string{
+		"CREATE SCHEMA " + b.schema,
+		b.setSearchPath(),
+		"DO " + outer + "BEGIN EXECUTE " + inner + b.model.ddl.script + "\n" + inner + "; END" + outer,
+		tables.CreateStatement(b.schema + "." + checkpointTable),
+	}
+	if _, err := tx.Exec(ctx, strings.Join(script, ";\n")); err != nil {
+		return fmt.Errorf("run the DDL: %w", err)
+	}
+
+	var fault string
+	if err := tx.QueryRow(ctx, leftSchema, unnamed, b.schema, b.catalog).Scan(&fault); err != nil {
+		return fmt.Errorf("check the DDL: %w", err)
+	}
+	if fault != "" {
+		return invalid("the DDL %s", fault)
+	}
+	return nil
+}
+
+// setSearchPath returns a statement that lasts for one transaction, so it cannot leak through a pool or a pooler.
+func (b *build) setSearchPath() string {
+	return "SET LOCAL search_path = " + b.schema + ", " + b.basePath
+}
+
+// describeSchema lists the tables and views of the schema $1 apart from $2, and then the relations outside it that a
+// handler may read. These are the ones to which the schema refers, with their parts, and those of extensions.
+const describeSchema = `WITH RECURSIVE used(classid, objid) AS (
+	SELECT classid, objid FROM pg_depend WHERE refclassid = 'pg_namespace'::regclass AND refobjid = $1::text::regnamespace
+	UNION SELECT next.* FROM used, LATERAL (
+		SELECT d.classid, d.objid FROM pg_depend d WHERE (d.refclassid, d.refobjid) = (used.classid, used.objid) AND d.deptype IN ('a', 'i')
+		UNION ALL SELECT d.refclassid, d.refobjid FROM pg_depend d
+			WHERE (d.classid, d.objid) = (used.classid, used.objid) AND d.refclassid = 'pg_class'::regclass) next)
+SELECT ARRAY(SELECT relname::text FROM pg_class
+		WHERE relnamespace = $1::text::regnamespace AND relkind IN ('r', 'p', 'v', 'm', 'f') AND relname <> $2),
+	ARRAY(SELECT o.identity FROM (TABLE used UNION SELECT classid, objid FROM pg_depend WHERE deptype = 'e') readable,
+		pg_identify_object(classid, objid, 0) o WHERE classid = 'pg_class'::regclass AND o.schema <> $1::text AND o.schema NOT LIKE 'pg\_%')`
+
+// readSchema finds out what the DDL has made.
+func (b *build) readSchema(ctx context.Context) error {
+	return b.pool.QueryRow(ctx, describeSchema, unnamed, b.schema, checkpointTable).Scan(&b.tables, &b.readable)
+}
+
+// foreignMark surrounds the name of a foreign table in the error of checkTables.
+const foreignMark = "<outside the build>"
+
+// checkTables fails if this transaction has used a relation outside the schema $1, unless it has only read one of $2. It
+// travels with the commit, so the server must raise the error, which plain SQL can do only with an invalid cast.
+const checkTables = `SELECT ('` + foreignMark + `' || o.type || ' ' || o.identity || '` + foreignMark + `')::int` + foreignLocks + `
+	AND NOT (l.mode IN ('AccessShareLock', 'RowShareLock') AND o.identity = ANY ($2::text[]))`
+
+// checkTables makes the transaction fail if a handler of a model has used a table outside its build.
+func (q *queue) checkTables() {
+	if q.hasHandled {
+		q.addOwn(checkTables, []any{q.schema, q.readable})
+	}
+}
+
+var errForeignTable = errors.New("which is not in the model's DDL, so that each build would use it again: " +
+	"add it to the DDL, or a view of it if the handler only reads it")
+
+// explainForeignTable replaces the error of checkTables, and returns any other as it is.
+func explainForeignTable(err error) error {
+	const invalidText = "22P02"
+	if sqlerr.State(err) != invalidText {
+		return err
+	}
+
+	parts := strings.Split(sqlerr.FieldsOf(err).Message, foreignMark)
+	if len(parts) != 3 {
+		return err
+	}
+	return fmt.Errorf("a handler has used the %s, %w", parts[1], errForeignTable)
+}
+
+// init lets package pgxstoretest make that check in a transaction that it never commits.
+func init() {
+	direct.CheckTables = func(tx any) error {
+		q := tx.(*Tx).queue
+		q.checkTables()
+		return explainForeignTable(q.flush())
+	}
+}
