@@ -27,7 +27,7 @@ import (
 type reportedBuildStore struct{ listener.Store }
 
 func (reportedBuildStore) Model() *settings.Model {
-	return &settings.Model{Name: "lots", Upkeep: func(context.Context) error { return nil }}
+	return &settings.Model{Name: "lots", Lineage: "lots_v1_first", Upkeep: func(context.Context) error { return nil }}
 }
 
 func takingASecond(ctx context.Context, _ eventstore.ResolvedEvent) error {
@@ -46,7 +46,7 @@ func TestAReportSaysWhenABuildStartedAndCaughtUp(t *testing.T) {
 				now := func() time.Time { return time.Now().UTC().Truncate(time.Millisecond) }
 
 				write(t, c, 0, 15)
-				want := checkpoints.Build{Model: "lots", Started: now()}
+				want := checkpoints.Build{Model: "lots", Lineage: "lots_v1_first", Started: now()}
 				stop := startReporter(t, c, cfg, takingASecond)
 				time.Sleep(9 * time.Second)
 				require.Equal(t, want, reported())

@@ -43,7 +43,7 @@ func (c *catchUpLog) update(ctx context.Context) {
 	case c.interval == 0:
 		c.waited = 0
 	case len(active) > 0:
-		c.log(ctx, "a listener has caught up", len(active))
+		c.logger(len(active)).InfoContext(ctx, "a listener has caught up")
 		*c = catchUpLog{view: c.view}
 	}
 }
@@ -66,22 +66,22 @@ func (c *catchUpLog) logProgress(ctx context.Context, active []*progress.Tracker
 	if a.Status.Remaining > 0 {
 		attrs = append(attrs, slog.Duration("remaining", a.Status.Remaining.Round(time.Second)))
 	}
-	c.log(ctx, "a listener is catching up", len(active), attrs...)
+	c.logger(len(active)).LogAttrs(ctx, slog.LevelInfo, "a listener is catching up", attrs...)
 
 	c.waited = 0
 	c.interval = min(2*interval, maxProgressInterval)
 	c.loggedAt = a.Passed
 }
 
-// log writes a message about the given number of runners.
-func (c *catchUpLog) log(ctx context.Context, message string, runners int, more ...slog.Attr) {
+// logger returns a logger for messages about the given number of runners.
+func (c *catchUpLog) logger(runners int) *slog.Logger {
 	cfg := c.view.Head().Settings
-	attrs := []slog.Attr{slog.String("listener", cfg.Name)}
+	log := cfg.Logger.With(slog.String("listener", cfg.Name))
 	if cfg.Model != nil {
-		attrs = append(attrs, slog.String("model", cfg.Model.Name))
+		log = log.With(slog.String("model", cfg.Model.Name))
 	}
 	if cfg.Partitions > 0 {
-		attrs = append(attrs, slog.Int("own_partitions", runners))
+		log = log.With(slog.Int("own_partitions", runners))
 	}
-	cfg.Logger.LogAttrs(ctx, slog.LevelInfo, message, append(attrs, more...)...)
+	return log
 }
