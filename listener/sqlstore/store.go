@@ -28,6 +28,9 @@
 // not been renewed for its full duration. With [listener.Config.ReclaimLease], a new instance with the same owner waits
 // only for a transaction in progress.
 //
+// After a crash, a lease of this store has to expire. A standby takes a lease of package pgxstore as soon as it sees
+// that its process has ended, whichever of the two stores the standby uses.
+//
 // # PostgreSQL
 //
 // Transactions use the READ COMMITTED isolation level, regardless of the database's default. New looks up the schema of

@@ -16,13 +16,15 @@ import (
 	"github.com/goeventstore/eventstore/internal/app/ordering"
 	"github.com/goeventstore/eventstore/internal/app/shares"
 	"github.com/goeventstore/eventstore/listener/internal/errkind"
+	"github.com/goeventstore/eventstore/listener/internal/presence"
 	"github.com/goeventstore/eventstore/listener/internal/settings"
 	"github.com/goeventstore/eventstore/listener/internal/timing"
 )
 
 // Instances find each other through membership records in the checkpoint store. For a listener named "orders", these
 // are "orders/instance-0", "orders/instance-1" and so on. Each instance takes the first vacant record, and rewrites it
-// regularly as a heartbeat. A record that stops changing becomes vacant again.
+// regularly as a heartbeat. A record that stops changing becomes vacant again, and so does one whose process has
+// broken the promise in it; see package presence.
 //
 // Records are not locked, so two instances can take the same one. One of them then picks another after its next read.
 // This is harmless, because the records only plan who should run each partition. To actually run one, an instance must
@@ -36,6 +38,8 @@ func (m *member) hasExpired(since time.Time) bool {
 	return time.Since(since).Milliseconds() > m.TTL-m.TTL/5
 }
 
+func (m *member) promise() presence.Promise { return presence.Promise{Key: m.LockKey, At: m.LockedAt} }
+
 // membership tracks which instances of a listener are alive, through one record per instance in the checkpoint store.
 // Each call of Run creates its own. If the store does not support leases, no records are read or written.
 type membership struct {
@@ -44,6 +48,10 @@ type membership struct {
 	index   int    // is the index of this instance's record in m.all
 	written time.Time
 	all     []seenMember
+
+	claim    *presence.Claim    // supplies the promise in our record; may be nil
+	gone     []presence.Promise // of the instances that findGone has last found dead
+	lookedAt time.Time          // when findGone last asked the store
 }
 
 type seenMember struct {
@@ -59,7 +67,7 @@ func newMembership(cfg *settings.Settings) *membership {
 	}
 	sum := sha256.Sum256([]byte(id))
 	own := member{ID: fmt.Sprintf("%x", sum[:8]), TTL: cfg.LeaseTTL.Milliseconds(), IsStarting: cfg.OnInit != nil}
-	return &membership{cfg: cfg, own: own}
+	return &membership{cfg: cfg, own: own, claim: presence.NewClaim(cfg)}
 }
 
 func (m *membership) name(index int) string { return fmt.Sprintf("%s/instance-%d", m.cfg.Name, index) }
@@ -69,7 +77,7 @@ func (m *membership) name(index int) string { return fmt.Sprintf("%s/instance-%d
 func (m *membership) read(ctx context.Context) error {
 	var all []seenMember
 	for index := 0; m.cfg.HasLeases(); index++ {
-		stored, err := m.cfg.Store.Load(ctx, m.name(index))
+		stored, err := m.cfg.Store.Load(m.claim.In(ctx), m.name(index))
 		if errors.Is(err, errkind.ErrNoCheckpoint) {
 			break
 		}
@@ -82,6 +90,8 @@ func (m *membership) read(ctx context.Context) error {
 			return fmt.Errorf("look for other instances: %w", err)
 		}
 	}
+
+	m.claim.Attend(ctx) // only now, because the claim gets its store from Load
 
 	m.all = all
 	m.index = slices.IndexFunc(m.all, func(other seenMember) bool { return other.ID == m.own.ID })
@@ -106,11 +116,32 @@ func (m *membership) decode(index int, stored eventstore.Checkpoint) seenMember 
 	return seen
 }
 
-// vacateIfDead clears the membership record of another instance in the store if it has expired, so that an instance
-// that starts later does not have to wait for the expiry again.
+// findGone checks the promises in the records of the other instances, and reports whether one of them has died. The
+// next read then clears its record, unless that has another promise by then.
+func (m *membership) findGone(ctx context.Context) bool {
+	m.gone = nil
+	var promises []presence.Promise
+	for i := range m.all {
+		if other := &m.all[i]; other.ID != m.own.ID && other.promise().IsMade() {
+			promises = append(promises, other.promise())
+		}
+	}
+
+	// Rounds follow each other quickly while partitions move, and not each of them needs a query.
+	if len(promises) == 0 || time.Since(m.lookedAt) < presence.ReconnectTime {
+		return false
+	}
+	m.gone = m.claim.FindGone(ctx, promises)
+	m.lookedAt = time.Now()
+	return len(m.gone) > 0
+}
+
+// vacateIfDead clears the membership record of another instance in the store if it has expired or its process is gone,
+// so that an instance that starts later does not have to find that out again.
 func (m *membership) vacateIfDead(ctx context.Context, index int, seen *seenMember) error {
-	isDead := seen.ID != "" && seen.ID != m.own.ID && seen.hasExpired(seen.since)
-	if !isDead {
+	isOther := seen.ID != "" && seen.ID != m.own.ID
+	isDead := seen.hasExpired(seen.since) || slices.Contains(m.gone, seen.promise())
+	if !isOther || !isDead {
 		return nil
 	}
 	seen.member = member{}
@@ -159,6 +190,8 @@ func (m *membership) write(ctx context.Context, next *member) (hasChanged bool, 
 
 // leave clears our membership record, even if ctx is done. If that fails, another instance clears it once it expires.
 func (m *membership) leave(ctx context.Context) {
+	defer m.claim.Close()
+
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), timing.LastSave)
 	defer cancel()
 	if !m.own.hasExpired(m.written) { // an expired record may belong to another instance by now, so leave it alone

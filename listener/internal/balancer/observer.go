@@ -32,12 +32,14 @@ func (m *membership) view(in checkpoints.Layout) string {
 	sum := sha256.New()
 	_, _ = fmt.Fprint(sum, in)
 	for i := range m.all {
-		other := m.all[i].member
-		if other.ID != "" {
-			other.Handled = 0
-			other.View = ""
-			_, _ = fmt.Fprint(sum, i, other)
+		other := &m.all[i]
+		if other.ID == "" {
+			continue
 		}
+		// Keep this text as it is, even if the record gets more fields. If two releases computed different checksums,
+		// each instance would read all records in each round of a rollout.
+		_, _ = fmt.Fprintf(sum, "%d {%s %d %v %v %t %t %t %t 0 %d }", i, other.ID, other.TTL, other.Partitions, other.Offers,
+			other.IsStarting, other.Pauses, other.IsPaused, other.HasProblem, other.Strain)
 	}
 	return fmt.Sprintf("%x", sum.Sum(nil)[:8])
 }

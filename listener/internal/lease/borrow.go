@@ -9,7 +9,9 @@ import (
 
 	"github.com/goeventstore/eventstore/internal/app/bookkeeping"
 	"github.com/goeventstore/eventstore/listener/internal/errkind"
+	"github.com/goeventstore/eventstore/listener/internal/presence"
 	"github.com/goeventstore/eventstore/listener/internal/problems"
+	"github.com/goeventstore/eventstore/listener/internal/settings"
 )
 
 // ErrTaken is the error of Borrow if another instance keeps the lease.
@@ -18,13 +20,14 @@ var ErrTaken = errors.New("another instance is handling events")
 // loan lets other goroutines work under the lease that the running listener holds; see Borrow.
 type loan struct {
 	leased    context.Context //nolint:containedctx // it lasts as long as the lease
+	lease     settings.Lease
+	claim     *presence.Claim
 	borrowers sync.WaitGroup
 }
 
 // lend shares the listener's lease with other goroutines, such as one that replays failed events. To stop sharing,
-// cancel leased and then call stop, which waits for those goroutines. Only then release the lease.
-func (m *Manager) lend(leased context.Context) (stop func()) {
-	l := &loan{leased: leased}
+// cancel l.leased and then call stop, which waits for those goroutines. Only then release the lease.
+func (m *Manager) lend(l *loan) (stop func()) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.loan = l
@@ -54,6 +57,12 @@ func (m *Manager) Borrow(ctx context.Context, lost func()) (done func(), err err
 		}
 	}
 
+	resume, err := m.withdrawPromise(ctx, leased)
+	if err != nil {
+		stop()
+		return nil, errkind.FromStore(fmt.Errorf("renew the lease: %w", err))
+	}
+
 	m.BeginUse()
 	m.borrowCount.Add(1)
 	stopWatching := context.AfterFunc(leased, lost)
@@ -61,8 +70,31 @@ func (m *Manager) Borrow(ctx context.Context, lost func()) (done func(), err err
 		stopWatching()
 		m.borrowCount.Add(-1)
 		m.EndUse()
+		resume()
 		stop()
 	}, nil
+}
+
+// withdrawPromise makes standbys wait for the lease of Run to expire, until resume is called. Otherwise one could take
+// over while we have merely lost a connection, and the job would overwrite its rows until our next renewal. leased
+// is the context of the job's lease. If the job has acquired that lease for itself, it has no promise.
+func (m *Manager) withdrawPromise(ctx, leased context.Context) (resume func(), _ error) {
+	m.mu.Lock()
+	l := m.loan
+	m.mu.Unlock()
+	if l == nil || l.leased != leased {
+		return func() {}, nil
+	}
+
+	resume, mayHavePromised := l.claim.Withhold()
+	if !mayHavePromised {
+		return resume, nil
+	}
+	if err := renew(ctx, l.lease, m.cfg.LeaseTTL); err != nil {
+		resume()
+		return nil, err
+	}
+	return resume, nil
 }
 
 // awaitLease gets the lease for a one-off job, such as a replay. The listener in this process may be waiting for the

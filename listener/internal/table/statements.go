@@ -35,6 +35,7 @@ type statements struct {
 	forget, clean    string // forget clears a checkpoint; clean deletes its row if that was never leased
 	acquire, renew   string
 	release          string
+	setOwner         string
 }
 
 // endedByHandler is the error text for a handler that has committed or rolled back our transaction. It must also be
@@ -113,10 +114,11 @@ func newStatements(quoted string, isSQLite bool) statements {
 		saveWithID: in(insert + `, (?, ?, 0)` + orUpdate),
 		forget:     in(`UPDATE {table} SET checkpoint = NULL WHERE name = ? AND checkpoint IS NOT NULL`),
 		// clean spares rows that were ever leased, because their fencing token must not be lost.
-		clean:   in(`DELETE` + named + ` AND token = 0`),
-		acquire: in(`UPDATE {table} SET owner = ?, token = ?, expires = {now} + ? WHERE name = ?`),
-		renew:   in(`UPDATE {table} SET expires = {now} + ? WHERE name = ?`),
-		release: in(`UPDATE {table} SET owner = '', expires = 0 WHERE name = ?`),
+		clean:    in(`DELETE` + named + ` AND token = 0`),
+		acquire:  in(`UPDATE {table} SET owner = ?, token = ?, expires = {now} + ? WHERE name = ?`),
+		renew:    in(`UPDATE {table} SET expires = {now} + ? WHERE name = ?`),
+		setOwner: in(`UPDATE {table} SET owner = ? WHERE name = ?`),
+		release:  in(`UPDATE {table} SET owner = '', expires = 0 WHERE name = ?`),
 	}
 }
 
