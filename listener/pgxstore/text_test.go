@@ -8,6 +8,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"math/rand/v2"
 	"strings"
 	"testing"
 
@@ -148,6 +149,7 @@ func TestEveryMethodRepairsOnlyWhatPostgreSQLRefuses(t *testing.T) {
 		{"text", sql.NullString{String: refusedText, Valid: true}, repairedText},
 		{"text", sql.Null[string]{V: refusedText, Valid: true}, repairedText},
 		{"varchar(4)", &pgtype.Text{String: refusedText, Valid: true}, repairedText},
+		{"text", pgtype.Text{String: refusedText, Valid: true}, repairedText},
 		{"char(4)", refusedText, repairedText},
 		{"title", refusedText, repairedText},
 		{"text[]", []*string{new(""), nil, new(refusedText)}, `{"",NULL,` + repairedText + `}`},
@@ -175,6 +177,8 @@ func TestEveryMethodRepairsOnlyWhatPostgreSQLRefuses(t *testing.T) {
 		{"json", escapes, escapes},
 		{"json", []string{"\x00"}, `["\u0000"]`},
 		{"json[]", []string{`"\u0000"`}, `{"\"\\u0000\""}`},
+		{"jsonb", map[string]int{"a": 1}, `{"a": 1}`},
+		{"jsonb", map[string]int(nil), "NULL"},
 		{"bytea", []byte(refusedText), `\x610062fffe`},
 		{"bytea[]", [][]byte{{0, 0xff}}, `{"\\x00ff"}`},
 		{"bigint[]", []int{0, 255}, "{0,255}"},
@@ -192,6 +196,36 @@ func TestEveryMethodRepairsOnlyWhatPostgreSQLRefuses(t *testing.T) {
 			require.NoError(t, err, "%s of %s as %s", path, before, c.column)
 			assert.Equal(t, c.want, stored, "%s of %s as %s", path, before, c.column)
 			assert.Equal(t, before, fmt.Sprintf("%#v", c.value), "the caller's memory")
+		}
+	}
+}
+
+// The server is the judge: a Tx stores what it accepts unchanged, and whatever it refuses with U+FFFD.
+func TestRandomTextAgreesWithTheServer(t *testing.T) {
+	t.Parallel()
+	d := newDatabase(t)
+	pieces := []string{"a", "u0000", `\\`, `\"`, `\u0000`, `\u0041`, `\ud83d`, `\uDBFF`, `\ude00`, "é", "😀", "\x00", "\xc3", "\xed\xa0\x80"}
+	random := rand.New(rand.NewPCG(1, 2))
+	for range 200 {
+		text := ""
+		for range 1 + random.IntN(3) {
+			text += pieces[random.IntN(len(pieces))]
+		}
+		text = `"` + text + `"`
+
+		for _, column := range []string{"json", "jsonb"} {
+			var plain, stored string
+			query := "SELECT $1::" + column + "::text"
+			refusal := d.pool.QueryRow(t.Context(), query, text).Scan(&plain)
+			require.NoError(t, d.inTx(func(tx *pgxstore.Tx) {
+				require.NoError(t, tx.QueryRow(t.Context(), query, text).Scan(&stored), "%q as %s", text, column)
+			}))
+
+			if refusal == nil {
+				require.Equal(t, plain, stored, "%q as %s", text, column)
+			} else {
+				require.Contains(t, stored, "\uFFFD", "%q as %s", text, column)
+			}
 		}
 	}
 }

@@ -163,8 +163,11 @@ func (q *queue) repairFor(oids []uint32, values []any, how encoding) []any {
 
 // mayNeedRepair is false if we need not encode a value to know that it stays as it is.
 func mayNeedRepair(types *pgtype.Map, oid uint32, value any) bool {
+	if !isDoubtful(value) {
+		return false
+	}
 	kind, _ := contentOf(types, oid)
-	return kind != noText && isDoubtful(value)
+	return kind != noText
 }
 
 // isDoubtful is false for the most common values that need no repair, whatever the type of their parameter is.
@@ -173,13 +176,21 @@ func isDoubtful(value any) bool {
 	case nil, bool, int, int16, int32, int64, uint, uint16, uint32, uint64, float32, float64, time.Time, time.Duration:
 		return false
 	case string:
-		return !sqltx.IsText(v) || strings.Contains(v, `\u`)
+		return isDoubtfulString(v)
+	case *string:
+		return v != nil && isDoubtfulString(*v)
+	case pgtype.Text:
+		return isDoubtfulString(v.String)
+	case []string:
+		return slices.ContainsFunc(v, isDoubtfulString)
 	case []byte:
 		return !isHarmless(v)
 	default:
 		return true
 	}
 }
+
+func isDoubtfulString(s string) bool { return !sqltx.IsText(s) || strings.Contains(s, `\u`) }
 
 // isName reports whether pgx can only take sql for the name of a prepared statement.
 func isName(sql string) bool { return !strings.ContainsAny(sql, " \t\r\n$") }

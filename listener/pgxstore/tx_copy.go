@@ -65,6 +65,9 @@ type repairingRows struct {
 	pgx.CopyFromSource
 	types  *pgtype.Map
 	fields []pgconn.FieldDescription
+
+	// These are reused for each row.
+	row    []any
 	buffer []byte
 }
 
@@ -74,30 +77,56 @@ func (r *repairingRows) Values() ([]any, error) {
 		return values, err
 	}
 
-	repaired := withReplacements(values, func(i int) any { return r.replacement(r.fields[i].DataTypeOID, values[i]) })
-	if repaired == nil {
-		return values, nil
-	}
-	return repaired, nil
-}
-
-// replacement encodes a value as pgx will: in the binary format if it can, and otherwise by way of the text format.
-func (r *repairingRows) replacement(oid uint32, value any) any {
-	if !mayNeedRepair(r.types, oid, value) {
-		return nil
-	}
-	if kind, _ := contentOf(r.types, oid); kind == nestedText { // pgx cannot copy a composite value from its text format
-		return nil
-	}
-
-	for _, format := range []int16{pgx.BinaryFormatCode, pgx.TextFormatCode} {
-		data, err := r.types.Encode(oid, format, value, r.buffer[:0])
-		if err == nil {
-			r.buffer = data
-			return replacement(r.types, oid, value, format, data)
+	r.row = append(r.row[:0], values...)
+	for i, field := range r.fields {
+		if mayNeedRepair(r.types, field.DataTypeOID, values[i]) {
+			r.row[i] = r.storable(field.DataTypeOID, values[i])
 		}
 	}
-	return nil
+	return r.row, nil
+}
+
+// storable returns what to copy for a value. It encodes the value as pgx will: in the binary format if it can, and
+// otherwise by way of the text format.
+func (r *repairingRows) storable(oid uint32, value any) any {
+	kind, _ := contentOf(r.types, oid)
+	if kind == nestedText { // pgx cannot copy a composite value from its text format
+		return value
+	}
+
+	format := int16(pgx.BinaryFormatCode)
+	data, err := r.types.Encode(oid, format, value, r.buffer[:0])
+	if err != nil {
+		format = pgx.TextFormatCode
+		data, err = r.types.Encode(oid, format, value, r.buffer[:0])
+	}
+	if err != nil || data == nil {
+		return value
+	}
+	r.buffer = data
+
+	if repaired := replacement(r.types, oid, value, format, data); repaired != nil {
+		return repaired
+	}
+	if format == pgx.BinaryFormatCode && takesJSONAsString(r.types, oid) { // so that pgx need not marshal it again
+		return string(textOf(kind, data))
+	}
+	return value
+}
+
+// takesJSONAsString reports whether a type has one of pgx's own codecs for JSON, which send a string as it is.
+func takesJSONAsString(types *pgtype.Map, oid uint32) bool {
+	t, isKnown := types.TypeForOID(oid)
+	if !isKnown {
+		return false
+	}
+
+	switch t.Codec.(type) {
+	case *pgtype.JSONCodec, *pgtype.JSONBCodec:
+		return true
+	default:
+		return false
+	}
 }
 
 // recoveringRows wraps a pgx.CopyFromSource, and turns its panics into errors. pgx reads the source in a goroutine of
