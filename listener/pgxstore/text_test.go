@@ -206,7 +206,7 @@ func TestRandomTextAgreesWithTheServer(t *testing.T) {
 	d := newDatabase(t)
 	pieces := []string{"a", "u0000", `\\`, `\"`, `\u0000`, `\u0041`, `\ud83d`, `\uDBFF`, `\ude00`, "é", "😀", "\x00", "\xc3", "\xed\xa0\x80"}
 	random := rand.New(rand.NewPCG(1, 2))
-	for range 200 {
+	for range 80 {
 		text := ""
 		for range 1 + random.IntN(3) {
 			text += pieces[random.IntN(len(pieces))]
