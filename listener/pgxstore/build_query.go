@@ -101,7 +101,7 @@ func addToBatch(batch *pgconn.Batch, s *statement, args *pgx.ExtendedQueryBuilde
 		batch.ExecParams(s.SQL, args.ParamValues, s.ParamOIDs, args.ParamFormats, args.ResultFormats)
 		return
 	}
-	batch.ExecPrepared(s.Name, args.ParamValues, args.ParamFormats, args.ResultFormats)
+	batch.ExecStatement(s, args.ParamValues, args.ParamFormats, args.ResultFormats)
 }
 
 // describe returns the types of a query. It prepares one that the connection has not seen, in one round trip.
