@@ -8,50 +8,42 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/eventsrc"
 	"github.com/goeventstore/eventstore/listener"
 	"github.com/goeventstore/eventstore/listener/pgxstore"
 	"github.com/goeventstore/eventstore/typed"
 )
 
-// calendar is the read model: a table of all nights that are reserved or confirmed.
-type calendar struct {
-	pool     *pgxpool.Pool
-	listener *listener.Listener
-}
+// calendarTables has a row for each night that is reserved or confirmed. The column "until" is when a reservation
+// expires, or NULL once it is confirmed.
+const calendarTables = `
+	CREATE TABLE nights (room text, night text, guest text, until timestamptz, PRIMARY KEY (room, night));
+	CREATE INDEX ON nights (until)`
 
-func openCalendar(ctx context.Context, client *eventstore.Client, pool *pgxpool.Pool, store *pgxstore.Store) (*calendar, error) {
-	// The advisory lock keeps replicas that start together from creating the table at the same time. The column "until"
-	// is when a reservation expires, or NULL once it is confirmed.
-	_, err := pool.Exec(ctx, `SELECT pg_advisory_xact_lock(1);
-		CREATE TABLE IF NOT EXISTS nights_v1 (room text, night text, guest text, until timestamptz, PRIMARY KEY (room, night));
-		CREATE INDEX IF NOT EXISTS nights_v1_until ON nights_v1 (until)`)
-	if err != nil {
-		return nil, err
-	}
+var calendarModel = pgxstore.NewModel("calendar", 1, calendarTables).From(roomEvents, "room").
+	On(onReserved).On(onConfirmed).On(onReleased)
 
-	l, err := newListener(client, store)
-	return &calendar{pool: pool, listener: l}, err
-}
-
-func updateNights(_ context.Context, tx *pgxstore.Tx, e typed.Event[RoomEvent]) error {
-	room := e.StreamKey()
-	switch e := e.Value.(type) {
-	case Reserved:
-		tx.Queue("INSERT INTO nights_v1 VALUES ($1, $2, $3, $4)", room, e.Night, e.Guest, e.Until)
-	case Confirmed:
-		tx.QueueOne("UPDATE nights_v1 SET until = NULL WHERE room = $1 AND night = $2", room, e.Night)
-	case Released:
-		tx.Queue("DELETE FROM nights_v1 WHERE room = $1 AND night = $2", room, e.Night)
-	}
+func onReserved(_ context.Context, tx *pgxstore.Tx, e typed.Event[Reserved]) error {
+	tx.Queue("INSERT INTO nights VALUES ($1, $2, $3, $4)", e.StreamKey(), e.Value.Night, e.Value.Guest, e.Value.Until)
 	return nil
 }
 
-// reset empties the calendar, so that the listener builds it again, even if the listener runs in another process.
-func (c *calendar) reset(ctx context.Context) error {
-	return listener.Reset(ctx, c.listener, func(ctx context.Context, tx *pgxstore.Tx) error {
-		_, err := tx.Exec(ctx, "TRUNCATE nights_v1")
-		return err
-	})
+func onConfirmed(_ context.Context, tx *pgxstore.Tx, e typed.Event[Confirmed]) error {
+	tx.QueueOne("UPDATE nights SET until = NULL WHERE room = $1 AND night = $2", e.StreamKey(), e.Value.Night)
+	return nil
+}
+
+func onReleased(_ context.Context, tx *pgxstore.Tx, e typed.Event[Released]) error {
+	tx.Queue("DELETE FROM nights WHERE room = $1 AND night = $2", e.StreamKey(), e.Value.Night)
+	return nil
+}
+
+// openCalendar finds the tables that fit calendarModel, or creates empty ones. The caller runs their listener.
+func openCalendar(ctx context.Context, client *eventstore.Client, pool *pgxpool.Pool) (*pgxstore.Build, error) {
+	cfg := listener.Config{Report: true}
+	// If an event fails 5 times, postpone it and its room's later events, and carry on with the other rooms.
+	cfg.OnFailure = listener.RetryThenHold(5) // no room depends on another
+	return calendarModel.Open(ctx, client, pool, cfg)
 }
 
 // entry is a row of the calendar.
@@ -60,16 +52,19 @@ type entry struct {
 	IsConfirmed        bool
 }
 
-func (c *calendar) ofRoom(ctx context.Context, room string) ([]entry, error) {
-	return c.query(ctx, "SELECT room, night, guest, until IS NULL FROM nights_v1 WHERE room = $1 ORDER BY night", room)
+// nightsOf returns the nights of a room, once the calendar has the write that the token identifies.
+func nightsOf(ctx context.Context, calendar *pgxstore.Build, room string, token eventsrc.Token) ([]entry, error) {
+	const query = "SELECT room, night, guest, until IS NULL FROM nights WHERE room = $1 ORDER BY night"
+	rows, err := calendar.After(token).Query(ctx, query, room)
+	if err != nil {
+		return nil, err
+	}
+	return pgx.CollectRows(rows, pgx.RowToStructByPos[entry])
 }
 
-func (c *calendar) expired(ctx context.Context, now time.Time) ([]entry, error) {
-	return c.query(ctx, "SELECT room, night, guest, until IS NULL FROM nights_v1 WHERE until <= $1", now)
-}
-
-func (c *calendar) query(ctx context.Context, query string, arg any) ([]entry, error) {
-	rows, err := c.pool.Query(ctx, query, arg)
+// expiredNights returns the reservations that were not confirmed in time.
+func expiredNights(ctx context.Context, calendar *pgxstore.Build, now time.Time) ([]entry, error) {
+	rows, err := calendar.Query(ctx, "SELECT room, night, guest, until IS NULL FROM nights WHERE until <= $1", now)
 	if err != nil {
 		return nil, err
 	}

@@ -12,7 +12,6 @@ import (
 	"time"
 
 	"github.com/google/uuid"
-	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
@@ -22,7 +21,6 @@ import (
 	"github.com/goeventstore/eventstore/eventstoretest"
 	"github.com/goeventstore/eventstore/internal/testkit/postgres"
 	"github.com/goeventstore/eventstore/listener"
-	"github.com/goeventstore/eventstore/listener/listenertest"
 	"github.com/goeventstore/eventstore/server"
 	"github.com/goeventstore/eventstore/typed"
 )
@@ -45,9 +43,7 @@ func bubble(t *testing.T, test func(t *testing.T, client *eventstore.Client, poo
 // start starts a replica of the hotel.
 func start(t *testing.T, client *eventstore.Client, pool *pgxpool.Pool, sendMail func(guest, text string) error) (h *hotel, stop func()) {
 	t.Helper()
-	store, err := openStore(t.Context(), pool)
-	require.NoError(t, err)
-	h, err = newHotel(t.Context(), client, pool, store, sendMail)
+	h, err := newHotel(t.Context(), client, pool, sendMail)
 	require.NoError(t, err)
 	ctx, cancel := context.WithCancel(t.Context())
 	ended := make(chan error, 1)
@@ -98,80 +94,36 @@ func TestTwoReplicasShareNamesAndNights(t *testing.T) {
 	})
 }
 
-func TestTheCalendarShowsAConfirmedNight(t *testing.T) {
-	bubble(t, func(t *testing.T, client *eventstore.Client, pool *pgxpool.Pool) {
-		h, stop := start(t, client, pool, noMail)
-		defer stop()
-		events := roomEvents.Encode(Reserved{Night: "2027-03-01", Guest: "ann"}, Confirmed{Night: "2027-03-01", Guest: "ann"})
-		_, err := client.Append(t.Context(), "room-7", eventstore.NoStream, events)
-		require.NoError(t, err)
-
-		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
-		defer cancel()
-		require.NoError(t, h.calendar.listener.CatchUp(ctx))
-		nights, err := h.calendar.ofRoom(ctx, "7")
-		require.NoError(t, err)
-		require.Equal(t, []entry{{Room: "7", Night: "2027-03-01", Guest: "ann", IsConfirmed: true}}, nights)
-	})
-}
-
-func TestTheCalendarIsRightUnderEverySchedule(t *testing.T) {
-	bubble(t, func(t *testing.T, client *eventstore.Client, pool *pgxpool.Pool) {
-		store, err := openStore(t.Context(), pool)
-		require.NoError(t, err)
-		_, err = openCalendar(t.Context(), client, pool, store) // it creates the table
-		require.NoError(t, err)
-		const night = "2027-03-01"
-		sample := []RoomEvent{
-			Reserved{Night: night, Guest: "ann", Until: time.Now()},
-			Released{Night: night},
-			Reserved{Night: night, Guest: "bob", Until: time.Now()},
-			Confirmed{Night: night, Guest: "bob"},
-			Notified{Night: night},
-		}
-		for _, e := range sample {
-			for _, room := range []string{"room-7", "room-8", "room-9"} {
-				_, err = client.Append(t.Context(), room, eventstore.Any, roomEvents.Encode(e))
-				require.NoError(t, err)
-			}
-		}
-
-		err = listenertest.Check(t.Context(), listenertest.Model{
-			New: func() (*listener.Listener, error) { return newListener(client, store) },
-			Empty: func(ctx context.Context) error {
-				_, err := pool.Exec(ctx, "DELETE FROM nights_v1")
-				return err
-			},
-			Dump: func(ctx context.Context) ([]string, error) {
-				rows, _ := pool.Query(ctx, "SELECT n::text FROM nights_v1 n") // CollectRows returns the error
-				return pgx.CollectRows(rows, pgx.RowTo[string])
-			},
-			Repair: func(ctx context.Context, l *listener.Listener, stream string) error {
-				return listener.Repair(ctx, l, nights, stream)
-			},
-		})
-		require.NoError(t, err)
-	})
-}
-
 func TestAReplicaIsReadyOnceTheCalendarHasCaughtUp(t *testing.T) {
 	bubble(t, func(t *testing.T, client *eventstore.Client, pool *pgxpool.Pool) {
-		h, stop := start(t, client, pool, noMail)
-		do(t, h, "add blue", "add red", "reserve blue 2027-03-01 ann")
-		refused(t, h, "reserve red 2027-03-01 a\x00", listener.ErrHeld) // PostgreSQL rejects a zero byte
-		stop()
-		require.NoError(t, h.calendar.reset(t.Context()))
-		ready := listener.ReadyHandler(h.calendar.listener)
+		h, err := newHotel(t.Context(), client, pool, noMail)
+		require.NoError(t, err)
+		do(t, h, "add blue", "add red")
+		red, err := h.names.find(t.Context(), "red")
+		require.NoError(t, err)
+		_, err = client.Append(t.Context(), "room-"+red, eventstore.NoStream, roomEvents.Encode(Confirmed{Night: "never reserved"}))
+		require.NoError(t, err)
+		refused(t, h, "reserve blue 2027-03-01 ann", context.DeadlineExceeded) // it is stored, but no listener runs
+		ready := listener.ReadyHandler(h.calendar.Listener)
 		require.HTTPError(t, ready.ServeHTTP, "GET", "/ready", nil)
 		refused(t, h, "show blue", context.DeadlineExceeded)
 
-		_, stop = start(t, client, pool, noMail)
+		_, stop := start(t, client, pool, noMail)
 		time.Sleep(time.Minute)
 		require.HTTPSuccess(t, ready.ServeHTTP, "GET", "/ready", nil, "although the red room is held")
 		require.Equal(t, "2027-03-01 ann reserved", do(t, h, "show blue"))
+		refused(t, h, "show red", listener.ErrHeld)
 		stop()
 		require.NoError(t, client.Close())
 		require.HTTPSuccess(t, ready.ServeHTTP, "GET", "/ready", nil, "although the events cannot be read")
+	})
+}
+
+func TestANameWithNULDoesNotStopTheCalendar(t *testing.T) {
+	bubble(t, func(t *testing.T, client *eventstore.Client, pool *pgxpool.Pool) {
+		h, stop := start(t, client, pool, noMail)
+		defer stop()
+		require.Equal(t, "2027-03-01 a\uFFFD reserved", do(t, h, "add red", "reserve red 2027-03-01 a\x00", "show red"))
 	})
 }
 
@@ -284,11 +236,10 @@ func TestProgram(t *testing.T) {
 	pool, err := pgxpool.New(ctx, database)
 	require.NoError(t, err)
 	defer pool.Close()
-	var room string
-	require.NoError(t, pool.QueryRow(ctx, "UPDATE nights_v1 SET guest = 'bob' RETURNING room").Scan(&room))
+	var schema, room string
+	require.NoError(t, pool.QueryRow(ctx, "SELECT schema FROM read_models").Scan(&schema))
+	require.NoError(t, pool.QueryRow(ctx, "UPDATE "+schema+".nights SET guest = 'bob' RETURNING room").Scan(&room))
 	require.ErrorContains(t, run(ctx, append(args, "-verify"), nil), "wrong or were not checked: 1;")
 	succeeds("-repair", "room-"+room)
 	require.Equal(t, "2027-03-01 ann reserved\n", send("show blue"))
-
-	require.NoError(t, run(ctx, append(args, "-reset"), nil))
 }

@@ -5,9 +5,6 @@ import (
 	"fmt"
 	"strings"
 
-	"github.com/jackc/pgx/v5/pgxpool"
-
-	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/listener"
 	"github.com/goeventstore/eventstore/listener/pgxstore"
 )
@@ -15,32 +12,21 @@ import (
 // nights tells the tools that verify and repair our SQL table how to read and delete the bookings of one room.
 var nights = listener.Rows[*pgxstore.Tx]{
 	Read: func(ctx context.Context, tx *pgxstore.Tx, stream string) (text string, err error) {
-		const query = "SELECT coalesce(jsonb_agg(n ORDER BY night), '[]')::text FROM nights_v1 n WHERE room = $1"
+		const query = "SELECT coalesce(jsonb_agg(n ORDER BY night), '[]')::text FROM nights n WHERE room = $1"
 		err = tx.QueryRow(ctx, query, strings.TrimPrefix(stream, "room-")).Scan(&text)
 		return text, err
 	},
 	Delete: func(_ context.Context, tx *pgxstore.Tx, stream string) error {
-		tx.Queue("DELETE FROM nights_v1 WHERE room = $1", strings.TrimPrefix(stream, "room-"))
+		tx.Queue("DELETE FROM nights WHERE room = $1", strings.TrimPrefix(stream, "room-"))
 		return nil
 	},
 }
 
-// openForJob opens the SQL table of reservations for a one-off -verify or -repair run. It creates no table or index,
-// because even CREATE INDEX IF NOT EXISTS can block a running service's updates.
-func openForJob(ctx context.Context, client *eventstore.Client, pool *pgxpool.Pool) (*calendar, error) {
-	store, err := pgxstore.New(ctx, pool, "checkpoints")
-	if err != nil {
-		return nil, err
-	}
-
-	l, err := newListener(client, store)
-	return &calendar{pool: pool, listener: l}, err
-}
-
-// verify compares each room's SQL rows with its events. It lists wrong or uncheckable rooms, and fails if it finds one.
-func (c *calendar) verify(ctx context.Context) error {
+// verifyCalendar compares each room's rows with its events. It lists wrong or uncheckable rooms, and fails if there
+// are any.
+func verifyCalendar(ctx context.Context, calendar *pgxstore.Build) error {
 	findings := 0
-	for difference, err := range listener.Verify(ctx, c.listener, nights) {
+	for difference, err := range listener.Verify(ctx, calendar.Listener, nights) {
 		findings++
 		switch {
 		case err == nil:
@@ -59,6 +45,6 @@ func (c *calendar) verify(ctx context.Context) error {
 	return nil
 }
 
-func (c *calendar) repair(ctx context.Context, streams []string) error {
-	return listener.Repair(ctx, c.listener, nights, streams...)
+func repairCalendar(ctx context.Context, calendar *pgxstore.Build, streams []string) error {
+	return listener.Repair(ctx, calendar.Listener, nights, streams...)
 }

@@ -1,6 +1,29 @@
-// Package pgxstore stores listener checkpoints in PostgreSQL through pgx, for read models that are exact and fast.
-// [listener.NewTx] commits the handler's changes and the checkpoint in one transaction, so that each event takes effect
-// exactly once, and [Tx.Queue] sends statements without waiting for the database:
+// Package pgxstore keeps read models in PostgreSQL, through pgx. A [Model] declares the tables, the events and the
+// handlers:
+//
+//	var users = pgxstore.NewModel("users", 1, `CREATE TABLE users (id text PRIMARY KEY, name text)`).
+//		From(userEvents, "user").On(onRegistered)
+//
+//	func onRegistered(_ context.Context, tx *pgxstore.Tx, e typed.Event[Registered]) error {
+//		tx.Queue("INSERT INTO users VALUES ($1, $2)", e.StreamKey(), e.Value.Name)
+//		return nil
+//	}
+//
+// [Model.Open] returns a [Build], which is a schema with these tables and their checkpoint. Run its listener in every
+// replica, and send your queries to the build:
+//
+//	build, err := users.Open(ctx, client, pool, listener.Config{Report: true})
+//	group.Go(func() error { return build.Listener.Run(ctx) })
+//	err = build.After(token).QueryRow(ctx, "SELECT name FROM users WHERE id = $1", id).Scan(&name)
+//
+// The rows and the checkpoint commit in one transaction, so each event takes effect exactly once, and [Tx.Queue] sends
+// statements without waiting for the database. After an edit of the declaration, Open creates another build beside the
+// old one. After an edit inside a function, raise the version, of which package
+// [github.com/goeventstore/eventstore/listener/pgxstore/pgxstoretest] reminds you.
+//
+// # Your own tables
+//
+// If you must alter your tables in place or cannot rebuild them, pass a [Store] to [listener.NewTx] instead:
 //
 //	err := pgxstore.CreateTable(ctx, pool, "checkpoints") // or create the table yourself
 //	store, err := pgxstore.New(ctx, pool, "checkpoints")
@@ -10,8 +33,6 @@
 //			tx.Queue("INSERT INTO orders VALUES ($1, 1) ON CONFLICT (id) DO UPDATE SET changes = orders.changes + 1", e.StreamKey())
 //			return nil
 //		})
-//
-// For typed events, prefer a [Model]. It does the same, and also creates, versions and rebuilds your tables.
 //
 // The table, the leases and the guarantees are those of package [github.com/goeventstore/eventstore/listener/sqlstore],
 // which describes them. A service can switch between the two stores without a rebuild, even in a rolling deployment.
@@ -23,10 +44,10 @@
 //
 // # The pool
 //
-// Use one store for all listeners, on a pool of its own. Set connect_timeout, because otherwise attempts to reach a
-// silent server can fill the pool for two minutes. About 8 connections are enough for dozens of listeners. But handlers
-// that wait for locks can fill the pool and stop all others, so keep two more than the listeners and partitions that
-// write to any one table.
+// All models and listeners can share one pool. If it also serves queries, those and a rebuild can wait for each other.
+// Set connect_timeout, because otherwise attempts to reach a silent server can fill the pool for two minutes. About 8
+// connections are enough for dozens of listeners. But handlers that wait for locks can fill the pool and stop all
+// others, so keep two more than the listeners and partitions that write to any one table.
 //
 // The store closes connections that do not answer or whose prepared statements are outdated, and leaves the others as
 // they are. It repeats a transaction with outdated statements, or one that has reached a read-only server, on a new
@@ -40,11 +61,28 @@
 //
 // # Takeover
 //
-// If the process of a [listener.NewTx] listener is killed, a standby takes over in about two seconds. For that, a process
-// that holds leases keeps one more connection for each pool, outside its limit, with a shared advisory lock. If it
-// loses that connection, it has half a second to open another, or may have to stand by. A lease still has to expire
-// behind a pooler, with partitions, if the role or the database has a CONNECTION LIMIT, and if the process hangs or its
-// machine fails.
+// If the process of a listener with transactions is killed, another instance takes over its lease or its partitions in
+// about two seconds, and does not wait for [listener.Config.LeaseTTL]. For that, a process that holds leases or runs a
+// listener with partitions keeps one more connection for each pool, outside the pool's limit. That connection holds a
+// shared advisory lock with the keys 1702063220 and a random number, which PostgreSQL frees when the process ends. An
+// instance that finds the lock free twice, half a second apart, takes over. The connection is closed before the last
+// Run on the pool returns. Do not use advisory locks with that first key yourself.
+//
+// A live process that loses the connection opens another. If that takes more than half a second, it may have to stand
+// by, even if it is paused. That costs a handover, but never a row. A restart or a failover of PostgreSQL frees all
+// locks, so a lock from before that does not count.
+//
+// The column owner of the checkpoint table has "(lease of +15s)" while the holder has the lock, and "(lease of 15s)"
+// if the lease has to expire. It has to expire
+//
+//   - if the process hangs or its machine fails, because PostgreSQL then keeps the connection,
+//   - behind a pooler such as PgBouncer, whose sessions outlive the process,
+//   - if the role or the database has a CONNECTION LIMIT, because the extra connection could be the one that the pool
+//     needs,
+//   - if the role may not use advisory locks, or read pg_roles and pg_database, all of which PostgreSQL allows by
+//     default,
+//   - for a handler without transactions and during a patch, because nothing could stop their writes, and
+//   - if LeaseTTL is two seconds or less.
 //
 // # Migrations
 //

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"net"
+	"slices"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -16,6 +17,7 @@ import (
 	"github.com/goeventstore/eventstore/listener"
 	"github.com/goeventstore/eventstore/listener/pgxstore"
 	"github.com/goeventstore/eventstore/listener/sqlstore"
+	"github.com/goeventstore/eventstore/typed"
 )
 
 const hangTimeout = time.Minute // only ends a test that hangs
@@ -75,10 +77,7 @@ func TestTheRoundTripsOfAThousandEvents(t *testing.T) {
 	f := newFixture(t)
 	f.cfg.Where = eventstore.Category("visit")
 	for i := range streams {
-		visits := make([]eventstore.EventData, events/streams)
-		for j := range visits {
-			visits[j].Type = "visited"
-		}
+		visits := orderEvents.Encode(slices.Repeat([]OrderEvent{ItemAdded{}}, events/streams)...)
 		_, err := f.client.Append(t.Context(), fmt.Sprint("visit-", i), eventstore.NoStream, visits)
 		require.NoError(t, err)
 	}
@@ -107,7 +106,7 @@ func TestTheRoundTripsOfAThousandEvents(t *testing.T) {
 		return newWithSqlc(f.client, f.cfg, f.pgx)
 	})
 	queuedSqlc := measure("sqlc with queued", func(f *fixture) (*listener.Listener, error) {
-		return listener.NewTx(f.client, f.cfg, f.pgx, countEvent)
+		return listener.NewTx(f.client, f.cfg, f.pgx, typed.TxHandler(orderEvents, countEvent))
 	})
 	require.Greater(t, plainSqlc, 1000)
 	require.Less(t, queuedSqlc, 100)

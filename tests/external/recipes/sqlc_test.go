@@ -12,6 +12,7 @@ import (
 	"github.com/goeventstore/eventstore/listener/listenertest"
 	"github.com/goeventstore/eventstore/listener/pgxstore"
 	"github.com/goeventstore/eventstore/tests/external/recipes/queries"
+	"github.com/goeventstore/eventstore/typed"
 )
 
 const uniqueViolation = "23505"
@@ -39,7 +40,22 @@ func TestSqlc(t *testing.T) {
 }
 
 func TestQueuedSqlc(t *testing.T) {
-	newFixture(t).checkCounters(t, countEvent)
+	newFixture(t).checkCounters(t, typed.TxHandler(orderEvents, countEvent))
+}
+
+func TestSqlcWithAModel(t *testing.T) {
+	f := newFixture(t)
+	counters, err := countersModel.Open(t.Context(), f.client, f.pool, listener.Config{})
+	require.NoError(t, err)
+	follow(t, counters.Listener)
+
+	ctx, cancel := context.WithTimeout(t.Context(), hangTimeout)
+	defer cancel()
+	var db queries.DBTX = counters
+	var events int
+	require.NoError(t, db.QueryRow(ctx, "SELECT events FROM counters WHERE id = $1", "1").Scan(&events))
+	require.Equal(t, 3, events)
+	require.ErrorContains(t, queries.New(db).AddCounter(ctx, "4"), "read-only")
 }
 
 // If Increment were queued, it would report no row, and each counter would stay at 1. Every run would make the same

@@ -16,7 +16,7 @@ import (
 	"github.com/goeventstore/eventstore/server"
 )
 
-// The steps for a group in docs/how-to/change-a-read-model.md lose nothing, although its checkpoint has passed a parked message and
+// The steps for a group in docs/appendix/adopt.md lose nothing, although its checkpoint has passed a parked message and
 // later passes events that no worker gets.
 func TestAGroupIsTakenOverAtTheCheckpointFromBeforeItsWorkersStop(t *testing.T) {
 	t.Parallel()

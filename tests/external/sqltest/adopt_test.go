@@ -25,7 +25,7 @@ import (
 )
 
 const (
-	rightsPage = "how-to/read-models.md"
+	rightsPage = "how-to/own-tables.md"
 	adopter    = "billing" // the role and the user of the page
 	poison     = "poison"  // the type of the events on which the first release fails
 )

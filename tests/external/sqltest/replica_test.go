@@ -27,7 +27,7 @@ import (
 // The tests of deployments start this test program again with this environment variable, which holds a replica as JSON.
 const replicaVariable = "SQLTEST_REPLICA"
 
-// replica is a process of a service that is set up as docs/how-to/read-models.md says. It prints its URL.
+// replica is a process of a service that is set up as docs/how-to/own-tables.md says. It prints its URL.
 type replica struct {
 	Target, Source string
 	Version        version

@@ -139,5 +139,5 @@ func (d *deployment) streamsOf(v version) (names []string) {
 // codeOfThePage returns the first block of code in the page about rebuilds that contains a string.
 func codeOfThePage(t *testing.T, text string) string {
 	t.Helper()
-	return manual.Code(t, "how-to/change-a-read-model.md", text)
+	return manual.Code(t, "how-to/own-tables.md", text)
 }

@@ -38,7 +38,7 @@ func requireDocumented(t *testing.T, text string, files ...string) {
 func TestSQLiteHasTheDocumentedSettings(t *testing.T) {
 	requireDocumented(t, "?"+spell(ofManual)+"\n", "listener/sqlstore/store.go")
 	if !isMattn() {
-		requireDocumented(t, "?"+spell(ofManual)+"`", "docs/how-to/read-models.md")
+		requireDocumented(t, "?"+spell(ofManual)+"`", "docs/how-to/own-tables.md")
 	}
 	db := sqlite(t, usual...).open(t)
 	tx, err := db.BeginTx(t.Context(), nil)

@@ -13,7 +13,7 @@ import (
 	"github.com/goeventstore/eventstore/listener"
 )
 
-// The table of positions in docs/how-to/change-a-read-model.md: a listener continues after the last event that an
+// The table of positions in docs/appendix/adopt.md: a listener continues after the last event that an
 // official subscription has handled, while the official client goes on writing.
 func TestAListenerTakesOverFromAnOfficialSubscription(t *testing.T) {
 	for _, stream := range []string{eventstore.AllStreams, "$ce-account", "account-7"} {

@@ -18,7 +18,6 @@ import (
 	"github.com/goeventstore/eventstore/internal/testkit/postgres"
 	"github.com/goeventstore/eventstore/listener"
 	"github.com/goeventstore/eventstore/listener/listenertest"
-	"github.com/goeventstore/eventstore/listener/pgxstore"
 )
 
 // The README has an excerpt of this program. Each run is a new process, and prints what the program's comment says.
@@ -48,7 +47,7 @@ func TestTheReadModelOfTheREADMEContinuesAfterARestart(t *testing.T) {
 	for runs := 1; runs <= 2; runs++ {
 		printed, err = run(database)
 		require.NoError(t, err, printed)
-		want := fmt.Sprintf("events handled in this run: 1, counted for account 7: %d\n", runs)
+		want := fmt.Sprintf("events handled in this run: 1, cents in account 7: %d\n", runs*500)
 		require.Contains(t, printed, want)
 		require.Contains(t, string(source), "//\t"+want)
 	}
@@ -58,28 +57,32 @@ func TestTheReadModelOfTheREADMEIsRightUnderEverySchedule(t *testing.T) {
 	t.Parallel()
 	ctx, client := t.Context(), eventstoretest.Run(t).Client(t)
 	for i := range 12 {
-		_, err := client.AppendOne(ctx, fmt.Sprint("account-", i%3), eventstore.Any, eventstore.JSONEvent("deposited", i))
+		_, err := client.Append(ctx, fmt.Sprint("account-", i%3), eventstore.Any, events.Encode(Deposited{Cents: int64(i)}))
 		require.NoError(t, err)
 	}
 	pool, err := pgxpool.New(ctx, postgres.Run(t).Source("postgres"))
 	require.NoError(t, err)
 	defer pool.Close()
-	_, err = pool.Exec(ctx, `CREATE TABLE accounts (id text PRIMARY KEY, events int)`)
-	require.NoError(t, err)
-	require.NoError(t, pgxstore.CreateTable(ctx, pool, "checkpoints"))
-	store, err := pgxstore.New(ctx, pool, "checkpoints")
-	require.NoError(t, err)
 
-	cfg := listener.Config{Name: "accounts", Stream: eventstore.AllStreams, Where: eventstore.Category("account")}
-	cfg.OnFailure, cfg.Partitions = listener.RetryThenHold(5), 8 // which the README allows for this model
+	cfg := listener.Config{OnFailure: listener.RetryThenHold(5), Partitions: 8} // no account depends on another
+	balances, err := model.Open(ctx, client, pool, cfg)
+	require.NoError(t, err)
+	table := balances.Listener.Name() + ".balances"
+
 	require.NoError(t, listenertest.Check(ctx, listenertest.Model{
-		New: func() (*listener.Listener, error) { return listener.NewTx(client, cfg, store, count) },
+		New: func() (*listener.Listener, error) {
+			balances, err := model.Open(ctx, client, pool, cfg)
+			if err != nil {
+				return nil, err
+			}
+			return balances.Listener, nil
+		},
 		Empty: func(ctx context.Context) error {
-			_, err := pool.Exec(ctx, "DELETE FROM accounts")
+			_, err := pool.Exec(ctx, "DELETE FROM "+table)
 			return err
 		},
 		Dump: func(ctx context.Context) ([]string, error) {
-			rows, _ := pool.Query(ctx, "SELECT a::text FROM accounts a")
+			rows, _ := pool.Query(ctx, "SELECT b::text FROM "+table+" b")
 			return pgx.CollectRows(rows, pgx.RowTo[string])
 		},
 	}))
