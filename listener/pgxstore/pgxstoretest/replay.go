@@ -68,7 +68,7 @@ func (r *replayer) rolledBack(ctx context.Context, do func(direct.Tx) error) err
 		failure = do(tx)
 		return at, errors.Join(failure, errRollBack)
 	})
-	if errors.Is(err, errRollBack) {
+	if failure != nil || errors.Is(err, errRollBack) {
 		return failure // without the words that the store adds about its checkpoint
 	}
 	return err

@@ -229,7 +229,9 @@ func TestMistakesAreNamedAndWriteNoFile(t *testing.T) {
 			return nil
 		},
 	} {
-		assert.Contains(t, p.check(model.On(handler)), want)
+		message := p.check(model.On(handler))
+		assert.Contains(t, message, want)
+		assert.NotContains(t, message, "checkpoint")
 	}
 
 	p.setSample(slices.Repeat([]any{Listed{"vase"}}, 1001)...)
