@@ -192,7 +192,9 @@ func TestEveryMethodRepairsOnlyWhatPostgreSQLRefuses(t *testing.T) {
 			}
 
 			before := fmt.Sprintf("%#v", c.value)
-			stored, err := textRoundTrip(d, table, c.column, func(tx *pgxstore.Tx) error { return insert(t.Context(), tx, table, c.value) })
+			stored, err := textRoundTrip(d, table, c.column, func(tx *pgxstore.Tx) error {
+				return insert(t.Context(), tx, table, c.value)
+			})
 			require.NoError(t, err, "%s of %s as %s", path, before, c.column)
 			assert.Equal(t, c.want, stored, "%s of %s as %s", path, before, c.column)
 			assert.Equal(t, before, fmt.Sprintf("%#v", c.value), "the caller's memory")
@@ -248,7 +250,9 @@ func TestTextIsRepairedInEveryModeOfPgx(t *testing.T) {
 		} {
 			table := fmt.Sprint("t", i)
 			for path, insert := range textPaths {
-				stored, err := textRoundTrip(d, table, c.column, func(tx *pgxstore.Tx) error { return insert(t.Context(), tx, table, c.value) })
+				stored, err := textRoundTrip(d, table, c.column, func(tx *pgxstore.Tx) error {
+					return insert(t.Context(), tx, table, c.value)
+				})
 				require.NoError(t, err, "%s as %s in mode %s", path, c.column, mode)
 				assert.Equal(t, c.want, stored, "%s as %s in mode %s", path, c.column, mode)
 			}
@@ -288,7 +292,9 @@ func TestAStringForByteaIsNeverRepaired(t *testing.T) {
 	t.Parallel()
 	d := newDatabase(t)
 	for path, insert := range textPaths {
-		stored, err := textRoundTrip(d, "blobs", "bytea", func(tx *pgxstore.Tx) error { return insert(t.Context(), tx, "blobs", refusedText) })
+		stored, err := textRoundTrip(d, "blobs", "bytea", func(tx *pgxstore.Tx) error {
+			return insert(t.Context(), tx, "blobs", refusedText)
+		})
 		require.Error(t, err, "%s has stored %q", path, stored)
 	}
 }
@@ -298,7 +304,9 @@ func TestAnotherEncodingKeepsItsBytes(t *testing.T) {
 	d := newDatabase(t)
 	d.store = openStore(t, openPool(t, d.source+" client_encoding=LATIN1"))
 	for path, insert := range textPaths {
-		stored, err := textRoundTrip(d, "texts", "text", func(tx *pgxstore.Tx) error { return insert(t.Context(), tx, "texts", "caf\xe9") })
+		stored, err := textRoundTrip(d, "texts", "text", func(tx *pgxstore.Tx) error {
+			return insert(t.Context(), tx, "texts", "caf\xe9")
+		})
 		require.NoError(t, err, path)
 		require.Equal(t, "caf\xe9", stored, path)
 	}

@@ -12,9 +12,9 @@ import (
 	"github.com/goeventstore/eventstore/internal/base/sqltx"
 )
 
-// This file adapts the statements that a Tx leaves to pgx: those of Exec, Query, QueryRow and SendBatch. pgx has no hook
-// between encoding an argument and sending it. So we encode a doubtful argument once ourselves, and hand pgx another
-// one if text.go finds that it needs a repair. All other arguments reach pgx as they are.
+// This file adapts the statements that a Tx leaves to pgx: those of Exec, Query, QueryRow and SendBatch. pgx has no
+// hook between encoding an argument and sending it. So we encode a doubtful argument once ourselves, and hand pgx
+// another one if text.go finds that it needs a repair. All other arguments reach pgx as they are.
 
 // forPgx executes the queued statements, and returns the SQL and the arguments to pass to pgx. If a queued statement
 // has failed, these arguments make pgx return its error.
@@ -80,7 +80,8 @@ type namedStatement struct {
 func (q *queue) prepareInPgx(ctx context.Context, name, sql string) (*statement, error) {
 	key := name
 	text := tagged(sql, q.schema)
-	if q.schema != "" && name != "" { // pgx derives the name on the server from such a key, so each build gets its own statement
+	if q.schema != "" && name != "" {
+		// If the key is the SQL, pgx names the statement after its digest. So each build gets its own statement.
 		key = text
 	}
 
@@ -203,6 +204,7 @@ const (
 	encodeUntyped                 // as text, by the Go types alone
 )
 
+// encodingOf returns how pgx will encode the arguments of a statement with these options.
 func (q *queue) encodingOf(sql string, options []any) encoding {
 	if q.defaultMode == 0 {
 		q.defaultMode = q.conn.Config().DefaultQueryExecMode
@@ -244,9 +246,9 @@ func (q *queue) currentTypes(ctx context.Context, sql string) []uint32 {
 // tryToDescribe asks the server for the types of a statement's parameters and columns, in one round trip. If that
 // fails, the description is empty and the transaction is as before, so the handler gets the error of its own call.
 func (q *queue) tryToDescribe(ctx context.Context, sql string) *statement {
-	described := new(statement)
+	unknown := new(statement)
 	if ctx.Err() != nil || q.conn.PgConn().TxStatus() != 'T' {
-		return described
+		return unknown
 	}
 
 	pipeline := q.conn.PgConn().StartPipeline(ctx)
@@ -255,21 +257,22 @@ func (q *queue) tryToDescribe(ctx context.Context, sql string) *statement {
 	pipeline.SendPipelineSync()
 	pipeline.SendQueryParams(`ROLLBACK TO eventstore_describe`, nil, nil, nil, nil)
 	pipeline.SendQueryParams(`RELEASE eventstore_describe`, nil, nil, nil, nil)
-	err := pipeline.Sync()
-
-	for range 2 { // the results of SAVEPOINT and of the description
-		var result any
-		if err == nil {
-			result, err = pipeline.GetResults()
+	defer func() {
+		// Close reads the remaining results. It must not race with the goroutine that shuts a failed connection down.
+		if !q.conn.IsClosed() {
+			_ = pipeline.Close()
 		}
-		if s, ok := result.(*statement); ok {
-			described = s
-		}
-	}
+	}()
 
-	// Close reads the remaining results. As in flushAndInspect, it must not race with the shutdown of the connection.
-	if !q.conn.IsClosed() {
-		_ = pipeline.Close()
+	if err := pipeline.Sync(); err != nil {
+		return unknown
 	}
-	return described
+	if _, err := pipeline.GetResults(); err != nil { // of SAVEPOINT
+		return unknown
+	}
+	result, _ := pipeline.GetResults() // nil after an error
+	if described, ok := result.(*statement); ok {
+		return described
+	}
+	return unknown
 }

@@ -122,7 +122,8 @@ func TestAStoredFileFitsEachRunOnEachMachine(t *testing.T) {
 	p := newProject(t)
 	p.file = "testdata/customers.txt"
 	p.config.Partitions = 3
-	for _, options := range []string{"", "TimeZone=Pacific/Honolulu DateStyle=German IntervalStyle=iso_8601 bytea_output=escape extra_float_digits=-3"} {
+	const unusual = "TimeZone=Pacific/Honolulu DateStyle=German IntervalStyle=iso_8601 bytea_output=escape extra_float_digits=-3"
+	for _, options := range []string{"", unusual} {
 		events := typed.NewRegistry[Registered](typed.JSON[Registered]("registered")).Personal(typed.MemoryKeys())
 		p.connect(options)
 		p.write = func(client *eventstore.Client) {
@@ -143,7 +144,8 @@ func TestAStoredFileFitsEachRunOnEachMachine(t *testing.T) {
 			On(func(_ context.Context, tx *pgxstore.Tx, e typed.Event[Registered]) error {
 				tx.Queue("INSERT INTO customers (name, id, created, position, metadata) VALUES ($1, $2, $3, $4, $5)",
 					e.Value.Name, e.Event.ID, e.Event.Created, e.Position.Commit, e.Event.Metadata)
-				tx.Queue("INSERT INTO read_models VALUES ($1::timestamptz, $2)", e.Event.Created, strings.Contains(string(e.Event.Metadata), order))
+				isOfOrder := strings.Contains(string(e.Event.Metadata), order)
+				tx.Queue("INSERT INTO read_models VALUES ($1::timestamptz, $2)", e.Event.Created, isOfOrder)
 				return nil
 			})), options)
 	}
