@@ -17,19 +17,21 @@ import (
 // that, because it must have the schemas of the extensions too. So the database is asked afterwards which locks the
 // transaction has taken, which also covers functions, triggers and qualified names.
 
-// checkpointTable is the table of a build that has its checkpoints and leases.
-const checkpointTable = "_checkpoints"
+const (
+	checkpointTable = "_checkpoints" // has the checkpoints and leases of a build
+	lastTable       = "_last"        // exists only while the DDL is checked
+)
 
 // foreignLocks selects the locks l of this transaction on tables, views and sequences o outside the schema $1. It leaves
 // out those of PostgreSQL itself, which have low OIDs, and temporary ones.
 const foreignLocks = ` FROM pg_catalog.pg_locks l, pg_catalog.pg_identify_object('pg_catalog.pg_class'::regclass, l.relation, 0) o
 	WHERE l.pid = pg_catalog.pg_backend_pid() AND l.relation >= 16384 AND o.type <> 'index' AND o.schema <> $1::text AND o.schema NOT LIKE 'pg\_%'`
 
-// leftSchema says how the DDL of this transaction has reached beyond the schema $1, or returns "". The transaction
-// itself has written the catalog $2.
+// leftSchema says how the DDL of this transaction has reached beyond the schema $1, or returns "". $2 has the
+// relations that were written before the DDL began.
 //
 // Something that was dropped has no name anymore, but it has an exclusive lock. It was the DDL's own if its OID lies
-// between that of the schema and those of the checkpoint table, which is created last. OIDs wrap around.
+// between that of the schema and that of lastTable. OIDs wrap around.
 const leftSchema = `SELECT coalesce(
 	(SELECT 'changes the search path' WHERE current_schema() IS DISTINCT FROM $1::text),
 	(SELECT 'creates the extension ' || extname || ' within another statement' FROM pg_extension WHERE extnamespace = own LIMIT 1),
@@ -40,7 +42,8 @@ const leftSchema = `SELECT coalesce(
 			WHEN 'pg_class'::regclass THEN d.deptype = 'a' AND parent.schema <> $1::text AND parent.schema NOT LIKE 'pg\_%'
 		END LIMIT 1),
 	(SELECT 'changes the ' || o.type || ' ' || o.identity || ', which is not its own'` + foreignLocks + `
-		AND l.mode NOT IN ('AccessShareLock', 'RowShareLock', 'ShareRowExclusiveLock') AND l.relation <> $2::text::regclass LIMIT 1),
+		AND l.mode NOT IN ('AccessShareLock', 'RowShareLock', 'ShareRowExclusiveLock')
+		AND NOT (l.mode = 'RowExclusiveLock' AND o.identity = ANY ($2::text[])) LIMIT 1),
 	(SELECT 'drops or alters something that is not its own: remove DROP ... IF EXISTS, because a build starts empty'
 		FROM pg_locks WHERE pid = pg_backend_pid() AND mode = 'AccessExclusiveLock' AND locktype IN ('relation', 'object')
 		AND classid IS DISTINCT FROM 'pg_constraint'::regclass AND (coalesce(relation, objid)::bigint - own::bigint) & 4294967295 >
@@ -49,27 +52,37 @@ const leftSchema = `SELECT coalesce(
 
 // createSchema runs the DDL in a new schema. After an error, the caller must roll back.
 func (b *build) createSchema(ctx context.Context, tx pgx.Tx) error {
+	checkpoints := tables.CreateStatement(b.schema + "." + checkpointTable)
+	if _, err := tx.Exec(ctx, "CREATE SCHEMA "+b.schema+";"+b.setSearchPath()+";"+checkpoints); err != nil {
+		return fmt.Errorf("create the schema of a build: %w", err)
+	}
+
+	// These are the catalog, and what the database's event triggers write for each new table.
+	var written []string
+	err := tx.QueryRow(ctx, `SELECT ARRAY(SELECT o.identity`+foreignLocks+` AND l.mode = 'RowExclusiveLock')`, unnamed, b.schema).Scan(&written)
+	if err != nil {
+		return fmt.Errorf("check the DDL: %w", err)
+	}
+
 	// Within DO, PostgreSQL refuses a COMMIT, after which the rest would go to another schema. The quotes cannot occur in
 	// the DDL, because the name of the schema is random.
 	outer, inner := "$do_"+b.schema+"$", "$"+b.schema+"$"
-	script := []string{
-		"CREATE SCHEMA " + b.schema,
-		b.setSearchPath(),
-		"DO " + outer + "BEGIN EXECUTE " + inner + b.model.ddl.script + "\n" + inner + "; END" + outer,
-		tables.CreateStatement(b.schema + "." + checkpointTable),
-	}
-	if _, err := tx.Exec(ctx, strings.Join(script, ";\n")); err != nil {
+	script := "DO " + outer + "BEGIN EXECUTE " + inner + b.model.ddl.script + "\n" + inner + "; END" + outer
+	last := b.schema + "." + lastTable
+	if _, err := tx.Exec(ctx, script+"; CREATE TABLE "+last+" ()"); err != nil {
 		return fmt.Errorf("run the DDL: %w", err)
 	}
 
 	var fault string
-	if err := tx.QueryRow(ctx, leftSchema, unnamed, b.schema, b.catalog).Scan(&fault); err != nil {
+	if err := tx.QueryRow(ctx, leftSchema, unnamed, b.schema, written).Scan(&fault); err != nil {
 		return fmt.Errorf("check the DDL: %w", err)
 	}
 	if fault != "" {
 		return invalid("the DDL %s", fault)
 	}
-	return nil
+
+	_, err = tx.Exec(ctx, "DROP TABLE "+last)
+	return err
 }
 
 // setSearchPath returns a statement that lasts for one transaction, so it cannot leak through a pool or a pooler.

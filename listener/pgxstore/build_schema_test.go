@@ -78,6 +78,20 @@ func TestDDLMayDoAnythingWithinItsBuild(t *testing.T) {
 		ALTER TABLE books ALTER title TYPE varchar(100), ADD CHECK (loans >= 0) -- no semicolon`), listener.Config{})
 }
 
+func TestAnEventTriggerMayRecordTheDDL(t *testing.T) {
+	t.Parallel()
+	l := newLibrary(t)
+	l.exec(`CREATE DATABASE ` + l.schema)
+	l = l.with("dbname=" + l.schema + " options=-csearch_path=public")
+	l.exec(`CREATE TABLE audit (id serial, tag text);
+		CREATE FUNCTION note() RETURNS event_trigger LANGUAGE plpgsql AS $$ BEGIN INSERT INTO public.audit (tag) VALUES (tg_tag); END $$;
+		CREATE EVENT TRIGGER notes ON ddl_command_end WHEN TAG IN ('CREATE TABLE', 'CREATE INDEX') EXECUTE FUNCTION note()`)
+
+	l.open(books(1, booksDDL+`CREATE INDEX ON books (title)`), listener.Config{})
+	require.Contains(t, l.texts(l.pool, `SELECT tag FROM audit`), "CREATE INDEX")
+	require.ErrorIs(t, errorOf(books(1, booksDDL+`TRUNCATE audit`).Open(l.ctx, l.client, l.pool, listener.Config{})), eventstore.ErrArgument)
+}
+
 func TestAnExtensionBelongsToTheDatabase(t *testing.T) {
 	t.Parallel()
 	l := newLibrary(t)
