@@ -13,7 +13,6 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/listener"
-	"github.com/goeventstore/eventstore/listener/internal/direct"
 	"github.com/goeventstore/eventstore/listener/internal/observe"
 	"github.com/goeventstore/eventstore/listener/internal/settings"
 	tables "github.com/goeventstore/eventstore/listener/internal/table"
@@ -127,7 +126,7 @@ func (b *build) addListener(ctx context.Context, cfg listener.Config) error {
 		return err
 	}
 
-	b.view = direct.View(b.listener)
+	b.view = observe.ViewOf(b.listener)
 	b.readiness = observe.NewReadiness(b.view)
 	return nil
 }

@@ -2,7 +2,6 @@ package pgxstore
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"strings"
 
@@ -108,13 +107,14 @@ func (b *build) readSchema(ctx context.Context) error {
 	return b.pool.QueryRow(ctx, describeSchema, unnamed, b.schema, checkpointTable).Scan(&b.tables, &b.readable)
 }
 
-// foreignMark surrounds the name of a foreign table in the error of checkTables.
+// foreignMark separates the parts of the error of checkTables: a verb, and then the names of the tables.
 const foreignMark = "<outside the build>"
 
 // checkTables fails if this transaction has used a relation outside the schema $1, unless it has only read one of $2. It
 // travels with the commit, so the server must raise the error, which plain SQL can do only with an invalid cast.
-const checkTables = `SELECT ('` + foreignMark + `' || o.type || ' ' || o.identity || '` + foreignMark + `')::int` + foreignLocks + `
-	AND NOT (l.mode IN ('AccessShareLock', 'RowShareLock') AND o.identity = ANY ($2::text[]))`
+const checkTables = `SELECT concat('` + foreignMark + `', verb, '` + foreignMark + `', string_agg(DISTINCT name || '` + foreignMark + `', ''))::int
+	FROM (SELECT CASE WHEN l.mode IN ('AccessShareLock', 'RowShareLock') THEN 'reads' ELSE 'writes' END, l.relation::regclass::text, o.identity` +
+	foreignLocks + `) used(verb, name, identity) WHERE verb = 'writes' OR identity <> ALL ($2::text[]) GROUP BY verb`
 
 // checkTables makes the transaction fail if a handler of a model has used a table outside its build.
 func (q *queue) checkTables() {
@@ -122,9 +122,6 @@ func (q *queue) checkTables() {
 		q.addOwn(checkTables, []any{q.schema, q.readable})
 	}
 }
-
-var errForeignTable = errors.New("which is not in the model's DDL, so that each build would use it again: " +
-	"add it to the DDL, or a view of it if the handler only reads it")
 
 // explainForeignTable replaces the error of checkTables, and returns any other as it is.
 func explainForeignTable(err error) error {
@@ -134,10 +131,11 @@ func explainForeignTable(err error) error {
 	}
 
 	parts := strings.Split(sqlerr.FieldsOf(err).Message, foreignMark)
-	if len(parts) != 3 {
+	if len(parts) < 4 {
 		return err
 	}
-	return fmt.Errorf("a handler has used the %s, %w", parts[1], errForeignTable)
+	return fmt.Errorf("a handler %s the tables %q, which are outside its build, so its rows would not follow from the events alone: "+
+		"add them to the model's DDL, or a view of each if the handler only reads them", parts[1], parts[2:len(parts)-1])
 }
 
 // init lets package pgxstoretest make that check in a transaction that it never commits.

@@ -2,7 +2,6 @@ package pgxstore_test
 
 import (
 	"context"
-	"fmt"
 	"strings"
 	"testing"
 
@@ -130,13 +129,13 @@ func TestAHandlerStaysInItsBuild(t *testing.T) {
 		do   work
 		used string // "" if the handler may do that
 	}{
-		{queue(`INSERT INTO audit VALUES ('a')`), "table @.audit"},
-		{queue(`INSERT INTO ` + l.schema + `.audit VALUES ('a')`), "table @.audit"},
-		{exec(`SELECT count(*) FROM audit`), "table @.audit"},
-		{copyToAudit, "table @.audit"},
-		{queue(`INSERT INTO noted DEFAULT VALUES`), "table @.audit"},
-		{queue(`SELECT nextval('tickets')`), "sequence @.tickets"},
-		{queue(`INSERT INTO prices VALUES (1)`), "table @.prices"},
+		{queue(`INSERT INTO audit VALUES ('a')`), `writes the tables ["audit"]`},
+		{queue(`INSERT INTO ` + l.schema + `.audit VALUES ('a')`), `writes the tables ["audit"]`},
+		{exec(`SELECT count(*) FROM audit, tickets`), `reads the tables ["audit" "tickets"]`},
+		{copyToAudit, `writes the tables ["audit"]`},
+		{queue(`INSERT INTO noted DEFAULT VALUES`), `writes the tables ["audit"]`},
+		{queue(`SELECT nextval('tickets')`), `writes the tables ["tickets"]`},
+		{queue(`INSERT INTO prices VALUES (1)`), `writes the tables ["prices"]`},
 		{queue(`INSERT INTO shelves VALUES ('hall')`), ""},
 		{exec(`SELECT * FROM fees, pg_tables, information_schema.schemata LIMIT 1`), ""},
 		{exec(`CREATE TEMP TABLE scratch (n int PRIMARY KEY) ON COMMIT DROP; INSERT INTO scratch VALUES (fee())`), ""},
@@ -152,7 +151,7 @@ func TestAHandlerStaysInItsBuild(t *testing.T) {
 
 		err := b.Listener.Run(l.ctx)
 		require.ErrorAs(t, err, new(*listener.HandlerError), i)
-		require.ErrorContains(t, err, fmt.Sprintf("has used the %s, which is not in the model's DDL", strings.ReplaceAll(c.used, "@", l.schema)), i)
+		require.ErrorContains(t, err, "a handler "+c.used, i)
 	}
 	require.Empty(t, l.texts(l.pool, `SELECT line FROM audit UNION SELECT cents::text FROM prices`))
 }
