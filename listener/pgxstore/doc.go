@@ -72,8 +72,8 @@
 // by, even if it is paused. That costs a handover, but never a row. A restart or a failover of PostgreSQL frees all
 // locks, so a lock from before that does not count.
 //
-// The column owner of the checkpoint table has "(lease of +15s)" while the holder has the lock, and "(lease of 15s)"
-// if the lease has to expire. It has to expire
+// The column owner of the checkpoint table has "(lease of +15s)" while the holder has the lock, and otherwise
+// "(lease of 15s)". A lease still has to expire
 //
 //   - if the process hangs or its machine fails, because PostgreSQL then keeps the connection,
 //   - behind a pooler such as PgBouncer, whose sessions outlive the process,
