@@ -30,7 +30,8 @@ const foreignLocks = ` FROM pg_catalog.pg_locks l, pg_catalog.pg_identify_object
 // relations that were written before the DDL began.
 //
 // Something that was dropped has no name anymore, but it has an exclusive lock. It was the DDL's own if its OID lies
-// between that of the schema and that of lastTable. OIDs wrap around.
+// between that of the schema and that of lastTable. OIDs wrap around. A session's first temporary table takes such a
+// lock too, on a schema that an earlier session may have left.
 const leftSchema = `SELECT coalesce(
 	(SELECT 'changes the search path' WHERE current_schema() IS DISTINCT FROM $1::text),
 	(SELECT 'creates the extension ' || extname || ' within another statement' FROM pg_extension WHERE extnamespace = own LIMIT 1),
@@ -45,7 +46,8 @@ const leftSchema = `SELECT coalesce(
 		AND NOT (l.mode = 'RowExclusiveLock' AND o.identity = ANY ($2::text[])) LIMIT 1),
 	(SELECT 'drops or alters something that is not its own: remove DROP ... IF EXISTS, because a build starts empty'
 		FROM pg_locks WHERE pid = pg_backend_pid() AND mode = 'AccessExclusiveLock' AND locktype IN ('relation', 'object')
-		AND classid IS DISTINCT FROM 'pg_constraint'::regclass AND (coalesce(relation, objid)::bigint - own::bigint) & 4294967295 >
+		AND classid IS DISTINCT FROM 'pg_constraint'::regclass AND objid IS DISTINCT FROM pg_my_temp_schema()
+		AND (coalesce(relation, objid)::bigint - own::bigint) & 4294967295 >
 			(SELECT max((oid::bigint - own::bigint) & 4294967295) FROM pg_class WHERE relnamespace = own) LIMIT 1),
 	'') FROM (SELECT $1::text::regnamespace::oid) schema(own)`
 
@@ -112,9 +114,11 @@ const foreignMark = "<outside the build>"
 
 // checkTables fails if this transaction has used a relation outside the schema $1, unless it has only read one of $2. It
 // travels with the commit, so the server must raise the error, which plain SQL can do only with an invalid cast.
-const checkTables = `SELECT concat('` + foreignMark + `', verb, '` + foreignMark + `', string_agg(DISTINCT name || '` + foreignMark + `', ''))::int
-	FROM (SELECT CASE WHEN l.mode IN ('AccessShareLock', 'RowShareLock') THEN 'reads' ELSE 'writes' END, l.relation::regclass::text, o.identity` +
-	foreignLocks + `) used(verb, name, identity) WHERE verb = 'writes' OR identity <> ALL ($2::text[]) GROUP BY verb`
+const checkTables = `SELECT concat('` + foreignMark + `', verb, '` + foreignMark + `', names)::int FROM (
+	SELECT verb, string_agg(DISTINCT name || '` + foreignMark + `', '') FROM (
+		SELECT CASE WHEN l.mode IN ('AccessShareLock', 'RowShareLock') THEN 'reads' ELSE 'writes' END, l.relation::regclass::text, o.identity
+		` + foreignLocks + `) used(verb, name, identity)
+	WHERE verb = 'writes' OR identity <> ALL ($2::text[]) GROUP BY verb ORDER BY verb DESC LIMIT 1) worst(verb, names)`
 
 // checkTables makes the transaction fail if a handler of a model has used a table outside its build.
 func (q *queue) checkTables() {

@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/testkit/postgres"
 	"github.com/goeventstore/eventstore/listener"
 	"github.com/goeventstore/eventstore/listener/pgxstore"
 	"github.com/goeventstore/eventstore/typed"
@@ -75,6 +76,17 @@ func TestDDLMayDoAnythingWithinItsBuild(t *testing.T) {
 		CREATE TYPE size AS ENUM ('a'); CREATE TABLE gone (s size); DROP TABLE gone; DROP TYPE size;
 		CREATE TEMP TABLE scratch (n int) ON COMMIT DROP; COMMENT ON TABLE books IS 'books'; GRANT SELECT ON books TO PUBLIC;
 		ALTER TABLE books ALTER title TYPE varchar(100), ADD CHECK (loans >= 0) -- no semicolon`), listener.Config{})
+}
+
+func TestDDLMayUseTheTemporarySchemaOfAnEarlierSession(t *testing.T) {
+	t.Parallel()
+	l := newLibraryOn(t, postgres.Run(t)) // on a server of its own, the next session gets the slot of the last one
+
+	for version := 1; version <= 4; version++ {
+		session := l.with("pool_max_conns=1")
+		session.open(books(version, booksDDL+`CREATE TEMP TABLE scratch (n int) ON COMMIT DROP`), listener.Config{})
+		session.pool.Close()
+	}
 }
 
 func TestAnEventTriggerMayRecordTheDDL(t *testing.T) {
