@@ -250,13 +250,12 @@ func TestAPatchWithdrawsThePromise(t *testing.T) {
 		require.Equal(t, "a", r.nextHandler())
 
 		const promises = `SELECT count(*) FROM checkpoints WHERE owner LIKE '%+%' OR checkpoint LIKE '%lockedAt%'`
-		var duringPatch []string
-		_, err := l.RunPatch(t.Context(), listener.PatchConfig{}, func(context.Context, eventstore.ResolvedEvent) error {
-			duringPatch = append(duringPatch, r.text(promises))
-			return nil
+		duringPatch := -1
+		_, err := l.RunPatch(t.Context(), listener.PatchConfig{}, func(ctx context.Context, _ eventstore.ResolvedEvent) error {
+			return r.pool.QueryRow(ctx, promises).Scan(&duringPatch)
 		})
 		require.NoError(t, err)
-		require.Equal(t, []string{"0"}, duringPatch)
+		require.Zero(t, duringPatch)
 
 		require.Equal(t, "a", r.nextHandler())
 		require.NotEqual(t, "0", r.text(`SELECT count(*) FROM checkpoints WHERE owner LIKE '%+%'`))

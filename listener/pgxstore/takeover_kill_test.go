@@ -177,6 +177,7 @@ func BenchmarkTakeover(b *testing.B) {
 }
 
 func measureTakeover(b *testing.B, partitions, replicas int, mustExpire bool) time.Duration {
+	b.Helper()
 	const streams = 40 // enough to reach each partition
 	r := newTakeoverRig(b, nil)
 	if mustExpire {
