@@ -94,7 +94,9 @@ func (r *takeoverRig) await(condition string, args ...any) {
 		err := r.pool.QueryRow(r.tb.Context(), `SELECT (`+condition+`) IS TRUE`, args...).Scan(&holds)
 		return err == nil && holds
 	}
-	require.Eventually(r.tb, holds, time.Minute, 20*time.Millisecond, "%s %v", condition, args)
+	if !assert.Eventually(r.tb, holds, time.Minute, 20*time.Millisecond, "%s %v", condition, args) {
+		r.tb.Fatal(r.text(`SELECT concat('the checkpoints are:', string_agg(E'\n' || checkpoints::text, '' ORDER BY name)) FROM checkpoints`))
+	}
 }
 
 // write appends an event to each of so many streams.

@@ -135,9 +135,11 @@ func TestPartitionsMoveAwayFromAKilledProcess(t *testing.T) {
 					cfg.Partitions = partitions
 					r.newPod(owner, "").follow(cfg)
 				}
-				r.await(`SELECT count(*) = $1 FROM checkpoints WHERE checkpoint LIKE '%lockedAt%'`, i+1)
+
+				// Let no instance join while another acquires a lease. If that call is canceled during its commit, the
+				// lease is taken and has to expire.
+				r.awaitPartitionOwners(partitions, i+1)
 			}
-			r.awaitPartitionOwners(partitions, 3)
 			r.write(20)
 
 			kill()

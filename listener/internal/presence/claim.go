@@ -26,8 +26,8 @@ type Share interface {
 	Leave()
 }
 
-// shortTTL is the longest Config.LeaseTTL with which a listener makes no claims. Such a lease expires about as soon as a
-// standby could find the lock free.
+// shortTTL is the longest Config.LeaseTTL with which a listener makes no claims. Such a lease expires about as soon as
+// a standby could find the lock free.
 const shortTTL = 2 * time.Second
 
 // Claim has the share of one lease or one membership record. The listener owns it, so the share also ends if the lease

@@ -1,8 +1,8 @@
 // Package presence lets other instances see that a process has died, so that they need not wait for its leases and
 // membership records to expire.
 //
-//   - A process keeps one connection for each pool of a pgxstore, with an advisory lock that PostgreSQL frees as soon as
-//     the process ends.
+//   - A process keeps one connection for each pool of a pgxstore, with an advisory lock that PostgreSQL frees as soon
+//     as the process ends.
 //   - While it has the lock, it says so in its leases and membership records. That is a [Promise]. Whatever has no
 //     promise must expire, so older releases and other stores need no special case.
 //   - An instance that finds a promised lock free twice, [ReconnectTime] apart, treats the lease or record as expired.
@@ -37,8 +37,8 @@ type Promise struct {
 // IsMade reports whether p promises anything.
 func (p Promise) IsMade() bool { return p.At > 0 }
 
-// lookQuery returns a time and those of the given keys whose lock is free. The time is the server's start, or that of the
-// last commit which it has replayed as a replica.
+// lookQuery returns a time and those of the given keys whose lock is free. The time is the server's start, or that of
+// the last commit which it has replayed as a replica.
 //
 // It tries each lock, because a query of pg_locks would copy all locks of the server while it blocks their use. It
 // unlocks in the same expression, so it works behind a pooler. Two instances that look within the same microseconds can
