@@ -133,7 +133,7 @@ func (b *build) awaitTokens(ctx context.Context, tokens []eventsrc.Token) error 
 type scope struct {
 	builds  []*build
 	schemas string // their names, with commas in between
-	path    string // the search path
+	enter   string // the result of enterStatement
 	err     error  // why they cannot be joined
 }
 
@@ -156,6 +156,6 @@ func newScope(builds ...*build) *scope {
 	}
 
 	s.schemas = strings.Join(names, ", ")
-	s.path = s.schemas + ", " + builds[0].basePath
+	s.enter = enterStatement(names, builds[0].basePath)
 	return s
 }

@@ -20,10 +20,10 @@ import (
 
 // build is a schema with the tables and the checkpoint of a model, as one call of Open has found it.
 type build struct {
-	model    *declaration
-	schema   string
-	tables   []string // its tables and views
-	readable []string // the relations outside it that a handler may read
+	model       *declaration
+	schema      string
+	tables      []string // its tables and views
+	checkTables string   // the statement of that name, with its arguments
 
 	pool        *pgxpool.Pool
 	catalog     string          // the table read_models, with its schema

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"strings"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
@@ -14,10 +15,17 @@ import (
 // This file sends a query together with its search path. A batch of pgx cannot do that, because it prepares its
 // statements before it executes the first, and so would look for the tables in the wrong schema.
 
-// enterScope lasts until the end of the transaction, which for a batch is its own end. The cast fails if a schema was
-// dropped, which the search path would silently skip.
-const enterScope = `SELECT set_config('search_path', $1, true), set_config('transaction_read_only', 'on', true),
-	string_to_array($2, ', ')::regnamespace[]`
+// enterStatement returns a statement that sets the search path of some builds, and forbids writes. That lasts until the
+// end of the transaction, which for a batch is its own end. The casts fail if a schema was dropped, which the search
+// path would silently skip.
+func enterStatement(schemas []string, basePath string) string {
+	path := literal(strings.Join(schemas, ", ") + ", " + basePath)
+	sql := `SELECT set_config('search_path', ` + path + `, true) || set_config('transaction_read_only', 'on', true) IS NULL`
+	for _, schema := range schemas {
+		sql += ` OR regnamespacein('` + schema + `') IS NULL`
+	}
+	return sql
+}
 
 // query implements Build.Query, once the builds are ready.
 func (s *scope) query(ctx context.Context, sql string, args []any) (pgx.Rows, error) {
@@ -64,7 +72,7 @@ func (s *scope) send(ctx context.Context, rows *buildRows, sql string, args []an
 
 func (s *scope) sendOnce(ctx context.Context, rows *buildRows, args []any) error {
 	conn := rows.conn.Conn()
-	enter, err := s.describe(ctx, conn, rows.known, queryKey{sql: enterScope})
+	enter, err := s.describe(ctx, conn, rows.known, queryKey{sql: s.enter})
 	if err != nil {
 		return err
 	}
@@ -73,14 +81,14 @@ func (s *scope) sendOnce(ctx context.Context, rows *buildRows, args []any) error
 		return err
 	}
 
-	var encoded pgx.ExtendedQueryBuilder
-	if err := encodeArgs(&encoded, conn, query, args); err != nil {
+	encoded := &rows.known.encoder
+	if err := encodeArgs(encoded, conn, query, args); err != nil {
 		return err
 	}
 
 	var batch pgconn.Batch
-	addToBatch(&batch, enter, &pgx.ExtendedQueryBuilder{ParamValues: s.enterArgs()})
-	addToBatch(&batch, query, &encoded)
+	addToBatch(&batch, enter, new(pgx.ExtendedQueryBuilder))
+	addToBatch(&batch, query, encoded)
 	results := conn.PgConn().ExecBatch(ctx, &batch)
 	if results.NextResult() {
 		_, _ = results.ResultReader().Close() // an error ends the batch
@@ -93,8 +101,6 @@ func (s *scope) sendOnce(ctx context.Context, rows *buildRows, args []any) error
 	rows.results = results
 	return nil
 }
-
-func (s *scope) enterArgs() [][]byte { return [][]byte{[]byte(s.path), []byte(s.schemas)} }
 
 func addToBatch(batch *pgconn.Batch, s *statement, args *pgx.ExtendedQueryBuilder) {
 	if s.Name == "" {
@@ -113,7 +119,7 @@ func (s *scope) describe(ctx context.Context, conn *pgx.Conn, known *knownQuerie
 	sql := withSchemas(key.sql, key.schemas)
 	name := known.nameFor(key, sql)
 	pipeline := conn.PgConn().StartPipeline(ctx)
-	pipeline.SendQueryParams(enterScope, s.enterArgs(), nil, nil, nil)
+	pipeline.SendQueryParams(s.enter, nil, nil, nil, nil)
 	pipeline.SendPrepare(name, sql, nil)
 
 	described, err := describedIn(pipeline)
@@ -158,6 +164,7 @@ type queryKey struct{ schemas, sql string }
 type knownQueries struct {
 	byKey     map[queryKey]*statement // nil for one that was outdated, and whose name is still taken
 	namesLeft int                     // how many more may be prepared under a name, which lets the server keep their plan
+	encoder   pgx.ExtendedQueryBuilder
 }
 
 func queriesOf(conn *pgx.Conn, mayPrepare bool) *knownQueries {

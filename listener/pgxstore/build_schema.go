@@ -21,8 +21,8 @@ const (
 	lastTable       = "_last"        // exists only while the DDL is checked
 )
 
-// foreignLocks selects the locks l of this transaction on tables, views and sequences o outside the schema $1. It leaves
-// out those of PostgreSQL itself, which have low OIDs, and temporary ones.
+// foreignLocks selects the locks l of this transaction on the tables, views and sequences o outside the schema $1. It
+// leaves out those of PostgreSQL itself, which have low OIDs, and temporary ones.
 const foreignLocks = ` FROM pg_catalog.pg_locks l, pg_catalog.pg_identify_object('pg_catalog.pg_class'::regclass, l.relation, 0) o
 	WHERE l.pid = pg_catalog.pg_backend_pid() AND l.relation >= 16384 AND o.type <> 'index' AND o.schema <> $1::text AND o.schema NOT LIKE 'pg\_%'`
 
@@ -102,18 +102,22 @@ const describeSchema = `WITH RECURSIVE used(classid, objid) AS (
 SELECT ARRAY(SELECT relname::text FROM pg_class
 		WHERE relnamespace = $1::text::regnamespace AND relkind IN ('r', 'p', 'v', 'm', 'f') AND relname <> $2),
 	ARRAY(SELECT o.identity FROM (TABLE used UNION SELECT classid, objid FROM pg_depend WHERE deptype = 'e') readable,
-		pg_identify_object(classid, objid, 0) o WHERE classid = 'pg_class'::regclass AND o.schema <> $1::text AND o.schema NOT LIKE 'pg\_%')`
+		pg_identify_object(classid, objid, 0) o WHERE classid = 'pg_class'::regclass AND o.schema <> $1::text AND o.schema NOT LIKE 'pg\_%')::text`
 
 // readSchema finds out what the DDL has made.
 func (b *build) readSchema(ctx context.Context) error {
-	return b.pool.QueryRow(ctx, describeSchema, unnamed, b.schema, checkpointTable).Scan(&b.tables, &b.readable)
+	var readable string
+	err := b.pool.QueryRow(ctx, describeSchema, unnamed, b.schema, checkpointTable).Scan(&b.tables, &readable)
+	b.checkTables = strings.NewReplacer("$1", literal(b.schema), "$2", literal(readable)).Replace(checkTables)
+	return err
 }
 
 // foreignMark separates the parts of the error of checkTables: a verb, and then the names of the tables.
 const foreignMark = "<outside the build>"
 
 // checkTables fails if this transaction has used a relation outside the schema $1, unless it has only read one of $2. It
-// travels with the commit, so the server must raise the error, which plain SQL can do only with an invalid cast.
+// travels with the commit, so the server must raise the error, which plain SQL can do only with an invalid cast. Its
+// arguments are put into its text, because the queue would check the types of parameters in each transaction.
 const checkTables = `SELECT concat('` + foreignMark + `', verb, '` + foreignMark + `', names)::int FROM (
 	SELECT verb, string_agg(DISTINCT name || '` + foreignMark + `', '') FROM (
 		SELECT CASE WHEN l.mode IN ('AccessShareLock', 'RowShareLock') THEN 'reads' ELSE 'writes' END, l.relation::regclass::text, o.identity
@@ -123,7 +127,7 @@ const checkTables = `SELECT concat('` + foreignMark + `', verb, '` + foreignMark
 // checkTables makes the transaction fail if a handler of a model has used a table outside its build.
 func (q *queue) checkTables() {
 	if q.hasHandled {
-		q.addOwn(checkTables, []any{q.schema, q.readable})
+		q.addOwn(q.tableCheck, nil)
 	}
 }
 

@@ -19,3 +19,8 @@ func tagged(sql, schema string) string {
 	}
 	return withSchemas(sql, schema)
 }
+
+// literal returns a text as a constant of SQL, whatever standard_conforming_strings says.
+func literal(text string) string {
+	return "E'" + strings.NewReplacer(`\`, `\\`, `'`, `''`).Replace(text) + "'"
+}

@@ -1,8 +1,10 @@
 package pgxstore_test
 
 import (
+	"bytes"
 	"context"
 	"fmt"
+	"log/slog"
 	"runtime"
 	"slices"
 	"strconv"
@@ -121,19 +123,32 @@ func BenchmarkModelCatchUp(b *testing.B) {
 	b.ReportMetric(medianOf(checks), "%-for-both-checks")
 }
 
+// checkStart records when a build logs that it begins a check for removed events.
+type checkStart struct{ time.Time }
+
+func (c *checkStart) Write(line []byte) (int, error) {
+	if bytes.Contains(line, []byte("checking that no event")) {
+		c.Time = time.Now()
+	}
+	return len(line), nil
+}
+
 // firstCheck returns how long a new build takes to check for removed events, which it does before OnInit.
-func (a *arena) firstCheck() time.Duration {
+func (a *arena) firstCheck() (took time.Duration) {
+	var start checkStart
 	checked := make(chan struct{})
-	build := a.newBuild(listener.Config{OnInit: func(ctx context.Context) error {
+	build := a.newBuild(listener.Config{Logger: slog.New(slog.NewTextHandler(&start, nil)), OnInit: func(ctx context.Context) error {
+		took = time.Since(start.Time)
 		close(checked)
 		<-ctx.Done()
 		return nil
 	}})
 
-	return a.whileRunning(build.Listener, func(context.Context) error {
+	a.whileRunning(build.Listener, func(context.Context) error {
 		<-checked
 		return nil
 	})
+	return took
 }
 
 func BenchmarkModelCheckMemory(b *testing.B) {
