@@ -76,6 +76,21 @@ func TestStoredPromisesLastAsLongAsTheirLock(t *testing.T) {
 }
 
 // Older releases and package sqlstore write such a lease, and hold no lock.
+func TestAnotherInstanceThatLooksIsNotTakenForTheHolder(t *testing.T) {
+	t.Parallel()
+	r := newTakeoverRig(t, nil)
+	looker, err := r.pool.Begin(t.Context())
+	require.NoError(t, err)
+	defer func() { _ = looker.Rollback(t.Context()) }()
+	require.NoError(t, errorOf(looker.Exec(t.Context(), `SELECT pg_advisory_xact_lock(1702063220, 4661)`)))
+	r.exec(`INSERT INTO checkpoints (name, owner, token, expires)
+		VALUES ('orders', 'a (lease of +1h0m0s)', 4661, (extract(epoch FROM clock_timestamp()) * 1000)::bigint + 3600000)`)
+
+	r.newPod("b", "").follow(takeoverConfig("b"))
+	r.write(10)
+	r.awaitRows()
+}
+
 func TestALeaseWithoutAPromiseHasToExpire(t *testing.T) {
 	t.Parallel()
 	r := newTakeoverRig(t, nil)

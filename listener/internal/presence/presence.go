@@ -41,13 +41,22 @@ func (p Promise) IsMade() bool { return p.At > 0 }
 // the last commit which it has replayed as a replica.
 //
 // It tries each lock, because a query of pg_locks would copy all locks of the server while it blocks their use. It
-// unlocks in the same expression, so it works behind a pooler. Two instances that look within the same microseconds can
-// take each other for the holder, which costs one of them another poll.
+// unlocks in the same expression, so it works behind a pooler.
+//
+// The partitions of a dead process are all looked at in the same moment, so one look can find the lock taken by another.
+// Only a look takes it exclusively, which shows that it was free. If that look has just ended, a second try succeeds.
+// In the rare case that this fails too, the takeover needs another poll.
 const lookQuery = `SELECT
 	(extract(epoch FROM greatest(pg_postmaster_start_time(), pg_last_xact_replay_timestamp())) * 1000)::bigint,
 	coalesce(string_agg(key, ','), '')
 	FROM unnest(string_to_array($1::text, ',')) AS key
-	WHERE CASE WHEN pg_try_advisory_lock(` + Class + `, key::int) THEN pg_advisory_unlock(` + Class + `, key::int) ELSE false END`
+	WHERE CASE WHEN pg_try_advisory_lock` + lockArgs + ` THEN pg_advisory_unlock` + lockArgs + `
+		WHEN NOT pg_try_advisory_lock_shared` + lockArgs + ` THEN true
+		WHEN NOT pg_advisory_unlock_shared` + lockArgs + ` THEN false
+		WHEN pg_try_advisory_lock` + lockArgs + ` THEN pg_advisory_unlock` + lockArgs + `
+		ELSE false END`
+
+const lockArgs = `(` + Class + `, key::int)`
 
 // QueryRow runs a query in PostgreSQL and scans its first row.
 type QueryRow func(query string, args []any, into ...any) error
