@@ -16,15 +16,15 @@ import (
 // statements before it executes the first, and so would look for the tables in the wrong schema.
 
 // enterStatement returns a statement that sets the search path of some builds, and forbids writes. That lasts until the
-// end of the transaction, which for a batch is its own end. The casts fail if a schema was dropped, which the search
-// path would silently skip.
+// end of the transaction, which for a batch is its own end. It fails if a schema was dropped, which the search path
+// would silently skip.
 func enterStatement(schemas []string, basePath string) string {
 	path := literal(strings.Join(schemas, ", ") + ", " + basePath)
-	sql := `SELECT set_config('search_path', ` + path + `, true) || set_config('transaction_read_only', 'on', true) IS NULL`
+	calls := []string{`set_config('search_path', ` + path + `, true) || set_config('transaction_read_only', 'on', true)`}
 	for _, schema := range schemas {
-		sql += ` OR regnamespacein('` + schema + `') IS NULL`
+		calls = append(calls, `regnamespacein('`+schema+`')`)
 	}
-	return sql
+	return "SELECT " + strings.Join(calls, " IS NULL OR ") + " IS NULL" // a result of one byte is the cheapest to send
 }
 
 // query implements Build.Query, once the builds are ready.
