@@ -37,6 +37,7 @@ type link struct {
 	prepared       map[string]string // statements by name
 	previous       byte              // the type of the client's last message
 	transaction    string            // the statements of the open transaction, unless it has failed
+	undoesPart     bool              // the last rollback that the client has sent only returns to a savepoint
 }
 
 // cut closes both sides.
@@ -223,6 +224,10 @@ func (l *link) request(kind byte, body string) message {
 	case query:
 		m.statement = strings.ToLower(fields[0])
 	}
+	if strings.HasPrefix(m.statement, "rollback") {
+		l.undoesPart = strings.HasPrefix(m.statement, "rollback to ")
+	}
+
 	m.transaction = l.transaction
 	if !strings.Contains(l.transaction, m.statement) {
 		l.transaction += m.statement + ";"
@@ -234,10 +239,11 @@ func (l *link) reply(kind byte, body string) message {
 	const complete, failed, ready = 'C', 'E', 'Z'
 	isIdle := kind == ready && body == "I"
 	hasCommitted := kind == complete && body == "COMMIT\x00"
-	hasRolledBack := kind == complete && body == "ROLLBACK\x00"
+	hasRolledBack := kind == complete && body == "ROLLBACK\x00" && !l.undoesPart
 	m := message{transaction: l.transaction, isCommitted: hasCommitted || isIdle}
 	if isIdle || hasRolledBack || kind == failed {
 		l.transaction = ""
+		l.undoesPart = false
 	}
 	return m
 }
