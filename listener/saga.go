@@ -1,0 +1,43 @@
+package listener
+
+import (
+	"context"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/app/sagalink"
+	"github.com/goeventstore/eventstore/listener/internal/lease"
+)
+
+// This file gives package saga its listeners.
+
+func init() {
+	sagalink.NewListener = func(
+		c *eventstore.Client, cfg any, handler func(context.Context, eventstore.ResolvedEvent) error, role sagalink.Role,
+	) (sagalink.Listener, error) {
+		withRole := cfg.(Config)
+		withRole.role = &role
+
+		l, err := New(c, withRole, handler)
+		if err != nil {
+			return nil, err
+		}
+		return sagaListener{l}, nil
+	}
+}
+
+// sagaListener implements sagalink.Listener.
+type sagaListener struct{ *Listener }
+
+func (l sagaListener) Public() any { return l.Listener }
+
+func (l sagaListener) Progress(ctx context.Context) (sagalink.Progress, error) {
+	return l.view.Progress(ctx)
+}
+
+func (l sagaListener) Stored(ctx context.Context, store sagalink.Store) (_ sagalink.Progress, exists bool, _ error) {
+	return l.view.StoredProgress(ctx, store)
+}
+
+func (l sagaListener) Fence(ctx context.Context) (sagalink.Store, error) {
+	return lease.Fence(ctx, l.cfg)
+}

@@ -1,0 +1,213 @@
+package saga
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"time"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/app/sagalink"
+)
+
+// listRecord is an event in the stream of a list. It is a stored format.
+type listRecord struct {
+	listHead
+	Times map[string]instant `json:"times,omitempty"` // by key; 0 for a key that no longer has one
+}
+
+// listHead says what the records of a list cover, up to this one.
+type listHead struct {
+	Origin int64  `json:"origin"` // identifies the log to which the checkpoints belong; see rosterStream
+	Build  string `json:"build"`
+	First  int64  `json:"first"` // the number of the first record that counts
+	// At says that the times are those after all events before it, or newer. It never moves back.
+	At eventstore.Checkpoint `json:"at"`
+	// Scan says that Build has only read the aggregates with an event before it. It is nil once it has read all.
+	Scan *eventstore.Checkpoint `json:"scan,omitempty"`
+}
+
+const listType = sagalink.TypePrefix + "deadlines"
+
+const (
+	// keyBytesPerRecord keeps a record below the 1 MiB that a server accepts, even if JSON escapes each byte in six.
+	keyBytesPerRecord = 100 << 10
+	recordsPerPage    = 32
+
+	// The size of a list counts its times. Each record adds to it, so that empty ones are truncated too.
+	sizeOfRecord = 10
+	minListSize  = 1000
+)
+
+// listStream reads and appends the records of a list.
+type listStream struct {
+	server server
+	name   string
+
+	// head is that of the last record. If a record that counts is missing or damaged, it has no Build.
+	head    listHead
+	written time.Time // when the last record was stored
+	last    int64     // its number, or -1
+	isEmpty bool      // the server has said that the stream does not exist
+	// unbrokenSince is the number from which all records were read or written here.
+	unbrokenSince int64
+	sizes         []int // of the records that count
+
+	hasWarned bool
+}
+
+// next returns the number of the next record.
+func (s *listStream) next() int64 { return s.last + 1 }
+
+// skipToFirst lets the next read begin at the first record that counts. Earlier ones remain if the user may not truncate.
+func (s *listStream) skipToFirst(ctx context.Context) error {
+	s.last = -1
+	e, err := s.server.LastEvent(ctx, s.name, fromLeader)
+	if isMissing(err) {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+
+	if r, isValid := decodeListRecord(e.Original()); isValid {
+		s.last = r.First - 1
+		s.unbrokenSince = r.First
+	}
+	return nil
+}
+
+func decodeListRecord(e *eventstore.Event) (r listRecord, isValid bool) {
+	isValid = e.Type == listType && e.Decode(&r) == nil && 0 <= r.First && r.First <= e.Number
+	return r, isValid
+}
+
+// read passes the new records to apply, each after it has become the head. It reports whether the stream has changed.
+func (s *listStream) read(ctx context.Context, apply func(*listRecord)) (hasChanged bool, _ error) {
+	for {
+		page, err := s.server.ReadPage(ctx, s.name, eventstore.At(s.next()), recordsPerPage, eventstore.RawLinks(), fromLeader)
+		if errors.Is(err, eventstore.ErrStreamNotFound) {
+			hasChanged = hasChanged || !s.isEmpty
+			s.isEmpty = true
+			s.breakAt(max(s.last, page.Last))
+			return hasChanged, nil
+		}
+		if err != nil {
+			return hasChanged, err
+		}
+
+		s.isEmpty = false
+		before := s.last
+		for _, e := range page.Events {
+			s.accept(e.Original(), apply)
+		}
+		if page.End && page.Last != s.last {
+			s.breakAt(page.Last)
+		}
+
+		hasChanged = hasChanged || s.last != before
+		if page.End {
+			return hasChanged, nil
+		}
+	}
+}
+
+func (s *listStream) accept(e *eventstore.Event, apply func(*listRecord)) {
+	r, isValid := decodeListRecord(e)
+	if !isValid {
+		s.breakAt(e.Number)
+		return
+	}
+
+	if e.Number != s.next() {
+		s.unbrokenSince = e.Number
+	}
+	s.advance(&r, e.Number, e.Created)
+	if r.First < s.unbrokenSince {
+		s.void()
+	}
+	apply(&r)
+}
+
+// advance makes a record the head.
+func (s *listStream) advance(r *listRecord, number int64, written time.Time) {
+	s.sizes = append(s.sizes, sizeOfRecord+len(r.Times))
+	s.sizes = s.sizes[max(0, int64(len(s.sizes))-(number+1-r.First)):]
+
+	s.head = r.listHead
+	s.written = written
+	s.last = number
+}
+
+// size returns the size of the records that count.
+func (s *listStream) size() (sum int) {
+	for _, size := range s.sizes {
+		sum += size
+	}
+	return sum
+}
+
+// breakAt records that the records up to a number are missing or damaged.
+func (s *listStream) breakAt(number int64) {
+	s.last = number
+	s.unbrokenSince = number + 1
+	s.void()
+}
+
+// void makes the list one that no build owns, so that it is written anew.
+func (s *listStream) void() {
+	s.head.Build = ""
+	s.head.Scan = nil
+	s.head.First = s.unbrokenSince
+}
+
+// append stores the times of keys in as many records as they need. The last has the head final.
+func (s *listStream) append(
+	ctx context.Context, keys []string, timesOf func([]string) map[string]instant, interim, final listHead,
+) error {
+	for isLast := false; !isLast; {
+		count := keysOfRecord(keys)
+		isLast = count == len(keys)
+
+		r := listRecord{listHead: interim, Times: timesOf(keys[:count])}
+		if isLast {
+			r.listHead = final
+		}
+
+		expected := eventstore.ExpectedVersion(s.last)
+		if s.isEmpty {
+			expected = eventstore.NoStream
+		}
+		written, err := s.server.AppendOne(ctx, s.name, expected, eventstore.JSONEvent(listType, r))
+		if err != nil {
+			return err
+		}
+
+		s.isEmpty = false
+		s.advance(&r, int64(written.Last), time.Now())
+		keys = keys[count:]
+	}
+	return nil
+}
+
+// keysOfRecord returns how many of the first keys fit into a record.
+func keysOfRecord(keys []string) int {
+	const bytesOfTime = 4 // a time and its punctuation, in the measure in which each byte can grow to six
+	size := 0
+	for i, key := range keys {
+		if size += len(key) + bytesOfTime; size > keyBytesPerRecord && i > 0 {
+			return i
+		}
+	}
+	return len(keys)
+}
+
+// truncate hides the records that no longer count. A failure only costs space.
+func (s *listStream) truncate(ctx context.Context, log *slog.Logger) {
+	err := s.server.TruncateBefore(ctx, s.name, s.head.First, fromLeader)
+	if err != nil && ctx.Err() == nil && !s.hasWarned {
+		s.hasWarned = true
+		log.WarnContext(ctx, "a saga cannot truncate the list of its deadlines, but continues",
+			slog.String("stream", s.name), slog.Any("err", err))
+	}
+}

@@ -1,0 +1,130 @@
+package saga
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/goeventstore/eventstore/eventsrc"
+	"github.com/goeventstore/eventstore/internal/app/sagalink"
+	"github.com/goeventstore/eventstore/typed"
+)
+
+// On declares a step, which answers each event of type T in the category from with commands to the category to:
+//
+//	saga.On(payments, lots, func(c *saga.Step, e typed.Event[Charged]) { c.Update(lots, e.StreamKey(), Lot.sell) })
+//
+// These three identify the step, so it needs no name, and it stays the same when T gets a new name and keeps the former
+// one. A second reaction to an event, with another target, is a step of its own.
+//
+// list only lists the commands. It must have no side effects, because it can run many times for one event, in any
+// replica and concurrently. Make the keys of the commands from parts of the event that never change and cannot be
+// erased. A changed list acts anew on events that are repeated: those of the last second before a crash, or of a replay.
+//
+// All steps of a saga carry out their commands in the order of the log; see [Config.OnFailure]. An event whose type no
+// rule's registry has counts as a failure, so that it waits for a release that knows it. A step that a release removes
+// and a later one brings back catches up on all that it has missed, because that is what a rollback looks like.
+func On[T any](from, to Category, list func(c *Step, e typed.Event[T])) Rule {
+	return Rule{func(s *Saga) error {
+		if list == nil {
+			return invalid("the function of a step is nil")
+		}
+		return s.steps.add(from, to, list)
+	}}
+}
+
+// Call declares a call to another system for each event of type T in the category from. The outcome that f returns is
+// stored in the category to, under the stream key of the event, as by [eventsrc.Stream.Call]. The context of f ends
+// after timeout. f can run again after a crash, so pass idempotencyKey on to the other system.
+//
+// Return a lasting refusal, such as a declined card, as an outcome, and an outage as an error. A call is retried until
+// it has an outcome, because one that has failed may have had its effect. To stop waiting for it, declare a [Deadline].
+// To stop trying, let f read the state and return an outcome.
+//
+// The calls to one category run concurrently, and those of one stream key in the order of the log. After three failures,
+// a key is held and retried each minute; see [listener.RetryThenHold]. Once 100 keys are held, further failing calls
+// are retried about every 30 s, and about 1,000 events later, all calls to that category wait. No other rule waits for
+// them, so give each system its own category.
+func Call[T, E any](
+	from Category, to *eventsrc.Stream[E], timeout time.Duration,
+	f func(ctx context.Context, e typed.Event[T], idempotencyKey string) (E, error), opts ...Option,
+) Rule {
+	opts = slices.Clone(opts)
+
+	list := func(c *Step, e typed.Event[T]) {
+		call := func(ctx context.Context, idempotencyKey string) (E, error) {
+			ctx, cancel := context.WithTimeout(ctx, timeout)
+			defer cancel()
+			return f(ctx, e, idempotencyKey)
+		}
+
+		c.add(to, e.StreamKey(), opts, func(ctx context.Context, cmd *command) error {
+			return c.saga.lease.whileCalling(ctx, func() error {
+				_, err := to.Call(ctx, cmd.key, cmd.id, call)
+				return err
+			})
+		})
+	}
+
+	return Rule{func(s *Saga) error {
+		target := sagalink.CategoryOf(to)
+		switch {
+		case target == nil:
+			return invalid("the target of a call is nil")
+		case f == nil:
+			return invalid("the function of a call to %q is nil", target.Name())
+		case timeout <= 0:
+			return invalid("the timeout of a call to %q must be positive, got %v", target.Name(), timeout)
+		case slices.ContainsFunc(opts, func(o Option) bool { return o == nil }):
+			return invalid("an option of a call to %q is nil", target.Name())
+		}
+
+		s.lease.longestCall = max(s.lease.longestCall, timeout)
+		return s.laneOfCalls(target.Name()).add(from, to, list)
+	}}
+}
+
+// laneOfCalls returns the lane of the calls to a category, which it adds on first use.
+func (s *Saga) laneOfCalls(category string) *lane {
+	name := s.cfg.Name + "/to-" + category
+
+	i := slices.IndexFunc(s.calls, func(l *lane) bool { return l.name == name })
+	if i < 0 {
+		i = len(s.calls)
+		s.calls = append(s.calls, &lane{saga: s, name: name})
+	}
+	return s.calls[i]
+}
+
+// Deadline runs decide on an aggregate when the time has come that due returns for its state:
+//
+//	saga.Deadline(lots, "due", func(l Lot) time.Time { return l.Ends }, Lot.expire)
+//
+// The zero time means never, and so does any other time before 1970. So any event can set, move or cancel the deadline.
+// It covers the aggregates that exist already. The name has at most 200 bytes, and must never change.
+//
+// The decision runs when the clocks of both the replica and the server have reached the time, and the steps of [On] have
+// carried out their commands to the aggregate for all events that were stored by then. While the steps are more than
+// 10,000 such events behind, all deadlines of their targets' categories wait.
+//
+// If decide returns no events, it runs again after the aggregate's next event, and in the next build of the program.
+// Otherwise it runs again only after an event has changed the time. So declare one deadline for each purpose if their
+// times can be equal. Both functions can run many times and in any replica, so they must have no side effects.
+//
+// Let due depend on the state alone, and put a grace period into an event or a constant. A new build reads each
+// aggregate once in the background, in case it has changed due, but a changed setting is no new build. A time that a
+// build has made earlier is late until that scan reaches its aggregate.
+//
+// Each replica keeps all open deadlines in memory. The view must not have [eventsrc.ViewConfig.Keys].
+func Deadline[E, A any](view *eventsrc.View[E, A], name string, due func(A) time.Time, decide func(a A, now time.Time) []E) Rule {
+	return Rule{func(s *Saga) error {
+		category := sagalink.CategoryOf(view)
+		switch {
+		case category == nil:
+			return invalid("the view of the deadline %.200q is nil", name)
+		case due == nil || decide == nil:
+			return invalid("a function of the deadline %.200q is nil", name)
+		}
+		return s.addDeadline(category, name, functionsOf(due, decide))
+	}}
+}
