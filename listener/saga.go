@@ -6,6 +6,7 @@ import (
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/app/sagalink"
 	"github.com/goeventstore/eventstore/listener/internal/lease"
+	"github.com/goeventstore/eventstore/listener/internal/problems"
 )
 
 // This file gives package saga its listeners.
@@ -40,4 +41,11 @@ func (l sagaListener) Stored(ctx context.Context, store sagalink.Store) (_ sagal
 
 func (l sagaListener) Fence(ctx context.Context) (sagalink.Store, error) {
 	return lease.Fence(ctx, l.cfg)
+}
+
+func (l sagaListener) LeaseError() error {
+	if !l.head.Tracker().Problems().Has(problems.LeaseFails) {
+		return nil
+	}
+	return l.view.OwnActivity().Status.LastError
 }

@@ -6,10 +6,8 @@
 //		saga.On(payments, lots, func(c *saga.Step, e typed.Event[Charged]) { c.Update(lots, e.StreamKey(), Lot.sell) }),
 //		saga.Deadline(lots, "due", Lot.due, Lot.expire),
 //	)
-//	if err != nil {
-//		return err
-//	}
-//	return s.Run(ctx) // in each replica
+//
+// Each replica calls [New] before it serves requests, and then [Saga.Run] beside its server.
 //
 // # Rules
 //
@@ -23,8 +21,8 @@
 //     first waits for the commands that the steps have for that aggregate, from events that were stored by then.
 //  6. A deadline stores events once each time an event sets it. A release that changes its function moves the open
 //     deadlines, and repeats none.
-//  7. After a copy to another server, translate the checkpoints of [Saga.Listeners] as for any listener. All other
-//     records repair themselves.
+//  7. After a copy to another server, translate the checkpoints of [Saga.Listeners] as for any listener, or save
+//     [eventstore.Start] for one that holds events. All other records repair themselves.
 //
 // The steps share one [listener.Listener] on $all, and the calls have one for each target category. These listeners
 // share one lease, so one replica runs them all. After a crash, they wait for the takeover. Deadlines need no lease, so

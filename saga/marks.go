@@ -28,6 +28,10 @@ const markType = sagalink.TypePrefix + "noop"
 func (m *marks) streamOf(cmd *command) string { return m.prefix + hash(cmd.stream, cmd.id) }
 
 func (m *marks) has(ctx context.Context, cmd *command) (bool, error) {
+	if ofTest := sagalink.MarksOf(ctx); ofTest != nil {
+		_, isMarked := ofTest.Load(m.streamOf(cmd))
+		return isMarked, nil
+	}
 	return m.server.StreamExists(ctx, m.streamOf(cmd), fromLeader)
 }
 
@@ -45,6 +49,10 @@ func (m *marks) hasQuickly(ctx context.Context, cmd *command) (bool, error) {
 
 func (m *marks) add(ctx context.Context, cmd *command) error {
 	m.raise(cmd.cause.Checkpoint()) // first, because an append that fails may have been stored
+	if ofTest := sagalink.MarksOf(ctx); ofTest != nil {
+		ofTest.Store(m.streamOf(cmd), true)
+		return nil
+	}
 
 	_, err := m.server.AppendOne(ctx, m.streamOf(cmd), eventstore.Any, eventstore.JSONEvent(markType, struct{}{}))
 	return err

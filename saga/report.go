@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"maps"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"github.com/goeventstore/eventstore"
@@ -21,6 +22,22 @@ import (
 type reporter struct {
 	deadline *deadline
 	follower sagalink.Listener
+
+	last atomic.Pointer[report] // nil before the first one
+}
+
+// report is what decides when the next one is written.
+type report struct {
+	at                   time.Time
+	isOverdue, isFailing bool
+}
+
+// isOutdated reports whether a report, which may be nil, must be replaced.
+func (r *report) isOutdated(c *counts) bool {
+	if r == nil || time.Since(r.at) >= checkpoints.CalmReportInterval {
+		return true
+	}
+	return r.isOverdue != (c.Overdue > 0) || r.isFailing != (c.Failing > 0)
 }
 
 // reportInterval is how often the reporter checks whether deadlines have become overdue, or are no longer.
@@ -29,14 +46,11 @@ const reportInterval = 2 * time.Second
 func (r *reporter) run(ctx context.Context) error {
 	s := r.deadline.saga
 	var overdue, failing throttle.Reminder
-	var reportedAt time.Time
-	wasOverdue := false
 
 	for pause.For(ctx, reportInterval) == nil {
 		c := r.deadline.times.count()
-		isOverdue := c.Overdue > 0
 		r.log(ctx, &overdue, &c)
-		if isOverdue == wasOverdue && time.Since(reportedAt) < checkpoints.CalmReportInterval {
+		if !r.last.Load().isOutdated(&c) {
 			continue
 		}
 
@@ -45,8 +59,6 @@ func (r *reporter) run(ctx context.Context) error {
 			continue
 		}
 		failing.Over()
-		reportedAt = time.Now()
-		wasOverdue = isOverdue
 	}
 	return nil
 }
@@ -83,7 +95,7 @@ func (r *reporter) write(ctx context.Context, c counts) error {
 	}
 
 	filter, _ := checkpoints.FilterOf(new(d.filter()))
-	report := eventstore.JSONEvent(checkpoints.Type, checkpoints.Record{
+	event := eventstore.JSONEvent(checkpoints.Type, checkpoints.Record{
 		Checkpoint: &progress.At,
 		Listener: &checkpoints.Listener{
 			Name:      d.fullName,
@@ -95,9 +107,14 @@ func (r *reporter) write(ctx context.Context, c counts) error {
 	})
 
 	stream := checkpoints.ReportPrefix + d.fullName
-	written, err := d.saga.server.AppendOne(ctx, stream, eventstore.Any, report)
-	if err == nil && written.Last%checkpoints.Kept == 0 {
+	written, err := d.saga.server.AppendOne(ctx, stream, eventstore.Any, event)
+	if err != nil {
+		return err
+	}
+
+	r.last.Store(&report{at: time.Now(), isOverdue: c.Overdue > 0, isFailing: c.Failing > 0})
+	if written.Last%checkpoints.Kept == 0 {
 		bookkeeping.Limit(ctx, d.saga.server.Client, stream, checkpoints.Kept)
 	}
-	return err
+	return nil
 }

@@ -104,16 +104,18 @@ func (s *Saga) laneOfCalls(category string) *lane {
 // It covers the aggregates that exist already. The name has at most 200 bytes, and must never change.
 //
 // The decision runs when the clocks of both the replica and the server have reached the time, and the steps of [On] have
-// carried out their commands to the aggregate for all events that were stored by then. While the steps are more than
-// 10,000 such events behind, all deadlines of their targets' categories wait.
+// carried out their commands to the aggregate for all events that were stored by that time, even if it is long past.
+// It does not wait for a [Call], so let the aggregate answer a late outcome. While the steps are more than 10,000 such
+// commands behind, all deadlines of the category wait.
 //
 // If decide returns no events, it runs again after the aggregate's next event, and in the next build of the program.
 // Otherwise it runs again only after an event has changed the time. So declare one deadline for each purpose if their
 // times can be equal. Both functions can run many times and in any replica, so they must have no side effects.
 //
-// Let due depend on the state alone, and put a grace period into an event or a constant. A new build reads each
-// aggregate once in the background, in case it has changed due, but a changed setting is no new build. A time that a
-// build has made earlier is late until that scan reaches its aggregate.
+// Let due depend on the state alone. A time that it takes from time.Now would never come, so store the time in an event,
+// and put a grace period into an event or a constant. A new build reads each aggregate once in the background, in case it
+// has changed due, but a changed setting is no new build. A time that a build has made earlier is late until that scan
+// reaches its aggregate.
 //
 // Each replica keeps all open deadlines in memory. The view must not have [eventsrc.ViewConfig.Keys].
 func Deadline[E, A any](view *eventsrc.View[E, A], name string, due func(A) time.Time, decide func(a A, now time.Time) []E) Rule {

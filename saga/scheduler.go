@@ -1,10 +1,12 @@
 package saga
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"log/slog"
+	"math/rand/v2"
 	"reflect"
 	"slices"
 	"sync"
@@ -68,6 +70,10 @@ var errClockBehind = errors.New("the clock of the server has not reached the tim
 func (s *scheduler) runRound(ctx context.Context, tasks []task, running *sync.WaitGroup, slots chan struct{}) {
 	times := &s.deadline.times
 	h, err := s.horizonFor(ctx, tasks)
+
+	// Each replica takes equal times in another order, so that they share the work instead of racing for each aggregate.
+	rand.Shuffle(len(tasks), func(i, j int) { tasks[i], tasks[j] = tasks[j], tasks[i] })
+	slices.SortStableFunc(tasks, func(a, b task) int { return cmp.Compare(a.at, b.at) })
 
 	for _, t := range tasks {
 		switch {
@@ -134,6 +140,10 @@ func (s *scheduler) lastOfLogAfter(ctx context.Context, at instant) (eventstore.
 
 // look runs the decision of an aggregate if it is due, and tells the timetable what comes next.
 func (d *deadline) look(ctx context.Context, t task, w waiting) {
+	if d.times.dropUnlessDue(t.look) {
+		return
+	}
+
 	var next instant
 	err := withTimeout(ctx, func(ctx context.Context) (err error) {
 		err = w.check(ctx, d.saga, d.category.StreamOf(t.key), t.at)

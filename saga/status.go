@@ -1,22 +1,28 @@
 package saga
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"time"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/app/bookkeeping"
 	"github.com/goeventstore/eventstore/internal/app/checkpoints"
 	"github.com/goeventstore/eventstore/internal/app/sagalink"
 	"github.com/goeventstore/eventstore/internal/base/pause"
+	"github.com/goeventstore/eventstore/internal/base/throttle"
 )
 
 func init() {
 	sagalink.DeadlinesOf = func(saga any) map[string]checkpoints.Deadlines {
 		counts := make(map[string]checkpoints.Deadlines)
 		for _, d := range saga.(*Saga).deadlines {
-			counts[d.fullName] = d.times.count().Deadlines
+			if d.running.Load() != nil {
+				counts[d.fullName] = d.times.count().Deadlines
+			}
 		}
 		return counts
 	}
@@ -122,10 +128,8 @@ func (l *lane) checkIdle(ctx context.Context) error {
 		return err
 	}
 
-	for _, st := range l.steps {
-		if name, e := stored.find(st); e.Listener != l.name {
-			return fmt.Errorf("no replica with the step %q has taken the lease", name)
-		}
+	if err := l.checkIsRun(stored); err != nil {
+		return err
 	}
 	if err := l.public().CatchUp(ctx); err != nil {
 		return err
@@ -133,6 +137,41 @@ func (l *lane) checkIdle(ctx context.Context) error {
 
 	if stored.awaits(l.name) {
 		return fmt.Errorf("a step of %q is catching up on the events that it has missed", l.name)
+	}
+	return nil
+}
+
+// checkIsRun returns an error if the release that last took the lease lacks a step of the lane.
+func (l *lane) checkIsRun(r *roster) error {
+	for _, st := range l.steps {
+		if name, e := r.find(st); e.Listener != l.name {
+			return fmt.Errorf("no replica with the step %q has taken the lease", name)
+		}
+	}
+	return nil
+}
+
+// rosterCheckInterval is longer than most rollouts take to move the lease.
+const rosterCheckInterval = 2 * time.Minute
+
+// watchRoster warns while a step of this release waits because another release has the lease. No listener shows that.
+func (s *Saga) watchRoster(ctx context.Context) error {
+	var waiting throttle.Reminder
+	for pause.For(ctx, rosterCheckInterval) == nil {
+		stored, err := s.roster.load(bookkeeping.Mark(ctx))
+		if err != nil {
+			continue // the listeners report an outage
+		}
+
+		for _, l := range s.usedLanes() {
+			err = cmp.Or(err, l.checkIsRun(stored))
+		}
+		if err == nil {
+			waiting.Over()
+		} else if isDue, _ := waiting.Due(); isDue {
+			s.logger().WarnContext(ctx, "a step of a saga waits for its release to get the lease", slog.Any("err", err),
+				slog.String("advice", "finish the rollout; if these are two sagas, give each its own Config.Name"))
+		}
 	}
 	return nil
 }

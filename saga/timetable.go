@@ -108,7 +108,7 @@ func (t *timetable) set(key string, at, now instant) {
 	switch {
 	case l != nil && l.isTaken: // endLook does the rest
 		l.isOutdated = true
-	case at != never && at <= now:
+	case t.isDue(key, now):
 		t.startLook(key, now)
 	default:
 		delete(t.looks, key)
@@ -233,10 +233,10 @@ func (t *timetable) take() (tasks []task, next instant) {
 	t.advance(now)
 	for _, l := range t.ready {
 		l.isOutdated = false
-		if at := t.times[l.key]; at == never || at > now {
-			t.endLook(l, now)
+		if t.isDue(l.key, now) {
+			tasks = append(tasks, task{look: l, at: t.times[l.key], isRetry: l.err != nil})
 		} else {
-			tasks = append(tasks, task{look: l, at: at, isRetry: l.err != nil})
+			t.endLook(l, now)
 		}
 	}
 	t.ready = nil
@@ -245,6 +245,25 @@ func (t *timetable) take() (tasks []task, next instant) {
 		return tasks, min(t.soon[0].at, t.windowEnd)
 	}
 	return tasks, t.windowEnd
+}
+
+// dropUnlessDue ends a look that has not started, if its key no longer has a time that has come.
+func (t *timetable) dropUnlessDue(l *look) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+
+	now := now()
+	if t.isDue(l.key, now) {
+		return false
+	}
+	t.endLook(l, now)
+	return true
+}
+
+// isDue reports whether the time of a key has come. t.mu must be locked.
+func (t *timetable) isDue(key string, now instant) bool {
+	at := t.times[key]
+	return at != never && at <= now
 }
 
 // finish stores the time that a look has found, which is never if the deadline was decided or has gone.
@@ -374,8 +393,7 @@ func (t *timetable) count() (c counts) {
 	c.failures = make(map[string]error)
 
 	for key, l := range t.looks {
-		at := t.times[key]
-		if at == never || at > now || l.since.add(overdueAfter) >= now {
+		if !t.isDue(key, now) || l.since.add(overdueAfter) >= now {
 			continue
 		}
 

@@ -7,9 +7,11 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/app/sagalink"
 	"github.com/goeventstore/eventstore/internal/base/pause"
 	"github.com/goeventstore/eventstore/listener"
 	"github.com/goeventstore/eventstore/listener/internal/settings"
@@ -57,6 +59,7 @@ func check(ctx context.Context, m Model, schedules func(*checker) []schedule) er
 	}
 
 	c := &checker{model: m}
+	ctx = sagalink.WithMarks(ctx, &c.sagaMarks)
 	err := c.restart(ctx) // runs the user's OnInit hook, which may create the tables that we are about to empty
 	if err != nil {
 		return fmt.Errorf("listenertest: %w", err)
@@ -81,6 +84,8 @@ func check(ctx context.Context, m Model, schedules func(*checker) []schedule) er
 
 // checker is the state of one call of Check.
 type checker struct {
+	sagaMarks sync.Map // the decisions of a saga that had no events, which Model.Empty cannot reach
+
 	model   Model
 	cfg     *settings.Settings // the settings of the first listener that Model.New returned
 	current *process           // the simulated process that gets the next event
@@ -222,6 +227,8 @@ func (c *checker) reset(ctx context.Context, to eventstore.Checkpoint) error {
 	if ctx.Err() != nil {
 		return ctx.Err()
 	}
+
+	c.sagaMarks.Clear()
 	err := c.model.Empty(ctx)
 	if err != nil {
 		return fmt.Errorf("call Model.Empty: %w", err)

@@ -30,6 +30,8 @@ type Role struct {
 	Join func(ctx context.Context) (term context.Context, leave func(), err error)
 	// Leader is the name of a member's leader.
 	Leader string
+	// LeaderError returns the LeaseError of a member's leader.
+	LeaderError func() error
 }
 
 // IsSet reports whether the role is that of a leader or a member.
@@ -54,6 +56,8 @@ type Listener interface {
 	Stored(ctx context.Context, store Store) (_ Progress, exists bool, _ error)
 	// Fence takes the lease of a member at once, so that no other instance can save its checkpoint any more.
 	Fence(ctx context.Context) (Store, error)
+	// LeaseError returns why the store fails to grant the lease, or nil. It makes no request.
+	LeaseError() error
 }
 
 // Progress says which events a listener has handled: all before At, except those in Held.

@@ -9,6 +9,6 @@ const (
 	TypePrefix   = "$saga-"
 )
 
-// DeadlinesOf counts the deadlines of a *saga.Saga by their full names, such as "settlement/lot/due". It makes no
-// request. Package saga sets it.
+// DeadlinesOf counts the deadlines of a *saga.Saga by their full names, such as "settlement/lot/due". It leaves out
+// those that are not running, and makes no request. Package saga sets it.
 var DeadlinesOf func(saga any) map[string]checkpoints.Deadlines

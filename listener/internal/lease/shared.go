@@ -67,14 +67,7 @@ func (m *Manager) runMember(ctx context.Context) error {
 
 // serveTerm waits until the leader has the lease, and handles events until the leader's term ends or the work stops.
 func (m *Manager) serveTerm(ctx context.Context) (isTermOver bool, _ error) {
-	if !m.problems.Has(problems.LeaseFails) {
-		m.tracker.SetState(progress.Waiting)
-		m.tracker.SetError(nil)
-		m.problems.ForgetAll()
-		m.problems.ReportWait(slog.LevelInfo, fmt.Sprintf("it works under the lease of %q", m.cfg.Role.Leader))
-	}
-
-	term, leave, err := m.cfg.Role.Join(ctx)
+	term, leave, err := m.join(ctx)
 	if err != nil {
 		return false, err
 	}
@@ -87,6 +80,31 @@ func (m *Manager) serveTerm(ctx context.Context) (isTermOver bool, _ error) {
 
 	err = m.followFenced(ctx)
 	return term.Err() != nil, err
+}
+
+// join waits for a term of the leader. Meanwhile it shows whether the leader is a healthy standby, because a program does
+// not see a leader that is idle.
+func (m *Manager) join(ctx context.Context) (term context.Context, leave func(), _ error) {
+	m.tracker.SetState(progress.Waiting)
+	for {
+		waiting, cancel := context.WithTimeout(ctx, shortWait)
+		term, leave, err := m.cfg.Role.Join(waiting)
+		cancel()
+		if ctx.Err() != nil || !errors.Is(err, context.DeadlineExceeded) {
+			return term, leave, err
+		}
+
+		m.problems.Forget(problems.HandlerFails, problems.HoldsTooMany, problems.EventsHeld, problems.StoreFails, problems.StreamFails)
+		if err := m.cfg.Role.LeaderError(); err != nil {
+			m.problems.Forget(problems.LeaseTaken)
+			m.tracker.RecordProblem(problems.LeaseFails, err)
+			continue
+		}
+
+		m.problems.Clear(problems.LeaseFails)
+		m.tracker.SetError(nil)
+		m.problems.ReportWait(slog.LevelInfo, fmt.Sprintf("it works under the lease of %q", m.cfg.Role.Leader))
+	}
 }
 
 func (m *Manager) followFenced(ctx context.Context) error {
