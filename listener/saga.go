@@ -35,6 +35,10 @@ func (l sagaListener) Progress(ctx context.Context) (sagalink.Progress, error) {
 	return l.view.Progress(ctx)
 }
 
+func (l sagaListener) Reached(ctx context.Context) (eventstore.Checkpoint, error) {
+	return l.view.Reached(ctx)
+}
+
 func (l sagaListener) Stored(ctx context.Context, store sagalink.Store) (_ sagalink.Progress, exists bool, _ error) {
 	return l.view.StoredProgress(ctx, store)
 }

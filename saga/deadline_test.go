@@ -27,7 +27,7 @@ func TestADeadlineFollowsTheState(t *testing.T) {
 			w.setDue(key, time.Minute)
 		}
 		again := w.setDue("again", 5*time.Second+time.Microsecond)
-		far := w.setDue("far", 3*time.Hour)
+		far := w.setDue("far", 5*window)
 		time.Sleep(10 * time.Second)
 		require.Equal(t, Status{Open: 7}, r.Status())
 
@@ -40,7 +40,7 @@ func TestADeadlineFollowsTheState(t *testing.T) {
 
 		setAgain := time.Now()
 		w.add("lot-again", set{}, set{again})
-		time.Sleep(3*time.Hour + time.Second)
+		time.Sleep(5 * window)
 
 		require.Equal(t, Status{}, r.Status())
 		w.requireExpired("existing", existing)
@@ -77,7 +77,7 @@ func TestADecisionWithoutEventsRestsUntilTheNextEvent(t *testing.T) {
 		time.Sleep(time.Minute)
 		r.stop()
 		r = w.start(rules)
-		time.Sleep(time.Hour)
+		time.Sleep(2 * window)
 		require.EqualValues(t, 1, decisions.Load())
 		require.Equal(t, Status{}, r.Status())
 

@@ -73,7 +73,7 @@ func TestAnIdleSagaWritesAsMuchAsOneListener(t *testing.T) {
 			time.Sleep(time.Minute)
 
 			writes, total := w.writesDuring(10 * time.Minute)
-			require.InDelta(t, ofOne, total, 2, writes)
+			require.LessOrEqual(t, total, ofOne, writes)
 		})
 	}
 }

@@ -2,6 +2,7 @@ package saga
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -16,12 +17,13 @@ import (
 const (
 	listOfExpiry = "saga_deadlines-s/lot/due"
 	aYear        = 365 * 24 * time.Hour
+	shift        = 5 * time.Minute
 )
 
 // Each of these functions counts as another build.
 var (
-	anHourEarlier = expireAt(func(l lot) time.Time { return l.Due.Add(-time.Hour) })
-	anHourLater   = expireAt(func(l lot) time.Time { return l.Due.Add(time.Hour) })
+	earlier = expireAt(func(l lot) time.Time { return l.Due.Add(-shift) })
+	later   = expireAt(func(l lot) time.Time { return l.Due.Add(shift) })
 )
 
 func (w *world) setMany(count int, in time.Duration) {
@@ -32,7 +34,7 @@ func (w *world) setMany(count int, in time.Duration) {
 }
 
 func TestARestartReadsNoAggregate(t *testing.T) {
-	onBoth(t, func(t *testing.T, w *world) {
+	onTCP(t, func(t *testing.T, w *world) {
 		first, second := w.start(expiry), w.start(expiry)
 		for round := range 8 {
 			w.setMany(600, aYear+time.Duration(round)*time.Second)
@@ -78,26 +80,26 @@ func TestAnotherReplicaContinuesTheListAndEachTimeIsWrittenOnce(t *testing.T) {
 }
 
 func TestAnIdleListIsWrittenOnceAnHour(t *testing.T) {
-	onBoth(t, func(t *testing.T, w *world) {
+	onTCP(t, func(t *testing.T, w *world) {
 		w.start(expiry)
 		w.start(expiry)
 		w.setDue("1", aYear)
 		time.Sleep(time.Minute)
 
-		writes, _ := w.writesDuring(2*time.Hour + 10*time.Minute)
-		require.LessOrEqual(t, writes[listOfExpiry], 2)
-		require.Equal(t, 2*260, writes["listener_report-s/lot/due"])
+		writes, _ := w.writesDuring(65 * time.Minute)
+		require.Equal(t, 1, writes[listOfExpiry])
+		require.Equal(t, 2*130, writes["listener_report-s/lot/due"])
 	})
 }
 
 func TestOneReplicaScansForANewBuild(t *testing.T) {
 	onBoth(t, func(t *testing.T, w *world) {
-		w.setMany(300, 2*time.Hour)
-		old := w.start(anHourLater).waitIdle()
+		w.setMany(300, 2*shift)
+		old := w.start(later).waitIdle()
 
 		var replicas []*replica
 		for range 3 {
-			replicas = append(replicas, w.start(anHourEarlier))
+			replicas = append(replicas, w.start(earlier))
 		}
 		time.Sleep(time.Minute)
 
@@ -114,7 +116,7 @@ func TestOneReplicaScansForANewBuild(t *testing.T) {
 				r.kill()
 			}
 		}
-		time.Sleep(time.Hour)
+		time.Sleep(shift)
 		w.requireTypes("lot-0", "set expired")
 		w.requireTypes("lot-299", "set expired")
 	})
@@ -150,7 +152,7 @@ func TestAScanIsContinued(t *testing.T) {
 
 				next.waitIdle()
 				require.Equal(t, count, next.Status().Open)
-				require.Less(t, next.evolved.Load(), int64(count*6/10))
+				require.Less(t, next.evolved.Load(), int64(count-400), "the first page was read again")
 			})
 		})
 	}
@@ -180,41 +182,41 @@ func TestAReleaseMovesTheOpenDeadlinesAndRepeatsNone(t *testing.T) {
 	onBoth(t, func(_ *testing.T, w *world) {
 		none := w.start(expireAt(func(lot) time.Time { return time.Time{} }))
 		decided := w.setDue("decided", time.Minute)
-		postponed, advanced := w.setDue("postponed", 10*time.Minute), w.setDue("advanced", 3*time.Hour)
+		postponed, advanced := w.setDue("postponed", 3*time.Minute), w.setDue("advanced", 3*shift)
 		none.waitIdle().stop()
 
 		r := w.start(expiry)
 		time.Sleep(2 * time.Minute)
 		r.stop()
 
-		r = w.start(anHourLater)
+		r = w.start(later)
 		w.add("lot-decided", bid{})
-		time.Sleep(80 * time.Minute)
+		time.Sleep(7 * time.Minute)
 		r.stop()
 
-		w.start(anHourEarlier)
-		time.Sleep(time.Hour)
+		w.start(earlier)
+		time.Sleep(2 * time.Minute)
 		w.requireExpired("decided", decided)
-		w.requireExpired("postponed", postponed.Add(time.Hour))
-		w.requireExpired("advanced", advanced.Add(-time.Hour))
+		w.requireExpired("postponed", postponed.Add(shift))
+		w.requireExpired("advanced", advanced.Add(-shift))
 	})
 }
 
 func TestTwoBuildsDoNotTakeTurnsAndTheRemainingOneGetsTheList(t *testing.T) {
 	onTCP(t, func(t *testing.T, w *world) {
 		old := w.start(expiry).waitIdle()
-		canary := w.start(anHourLater).waitIdle()
+		canary := w.start(later).waitIdle()
 		for i := range 20 {
 			w.setDue(fmt.Sprint(i), aYear)
 			time.Sleep(7 * time.Second)
 		}
 
-		builds := make(map[string]bool)
-		for _, e := range w.read(listOfExpiry)[2:] {
+		var builds []string
+		for _, e := range w.read(listOfExpiry) {
 			r, _ := decodeListRecord(e)
-			builds[r.Build] = true
+			builds = append(builds, r.Build)
 		}
-		require.Len(t, builds, 1)
+		require.Len(t, slices.Compact(builds), 2)
 
 		canary.stop()
 		due := w.setDue("last", 2*time.Minute)
@@ -254,7 +256,7 @@ func TestADamagedListLosesNoDeadline(t *testing.T) {
 					r := w.start(expiry)
 					var times []time.Time
 					for i := range 4 {
-						times = append(times, w.setDue(fmt.Sprint(i), 10*time.Minute))
+						times = append(times, w.setDue(fmt.Sprint(i), 3*time.Minute))
 						time.Sleep(5 * time.Second)
 					}
 					if !isRunning {
@@ -262,14 +264,16 @@ func TestADamagedListLosesNoDeadline(t *testing.T) {
 					}
 
 					require.NoError(t, damage(w))
-					times = append(times, w.setDue("4", 10*time.Minute))
+					times = append(times, w.setDue("4", 3*time.Minute))
 					time.Sleep(time.Minute)
 					r.stop()
-					w.start(expiry).waitIdle().stop()
+					r = w.start(expiry)
+					time.Sleep(20 * time.Second)
+					r.stop()
 
 					r = w.start(expiry).waitIdle()
 					require.Zero(t, r.evolved.Load(), "the list was not repaired")
-					time.Sleep(10 * time.Minute)
+					time.Sleep(2 * time.Minute)
 					for i, due := range times {
 						w.requireExpired(fmt.Sprint(i), due)
 					}

@@ -160,7 +160,7 @@ func (l *lane) storedProgress(ctx context.Context, store sagalink.Store) (_ saga
 
 // settle removes the own checkpoints of our steps as their listeners reach them, until none is left or ctx is done.
 func (t *takeover) settle(ctx context.Context) {
-	backoff := pause.Doubling(10*time.Millisecond, time.Second)
+	backoff := pause.Doubling(10*time.Millisecond, 2*time.Second)
 	for ctx.Err() == nil {
 		var isDone bool
 		err := t.saga.retry(ctx, "update the record of its steps", func(ctx context.Context) (err error) {
@@ -185,11 +185,11 @@ func (t *takeover) settleOnce(ctx context.Context) (isDone bool, _ error) {
 		if !current.awaits(l.name) {
 			continue
 		}
-		progress, err := l.listener.Progress(ctx)
+		at, err := l.listener.Reached(ctx)
 		if err != nil {
 			return false, err
 		}
-		reached[l.name] = progress.Complete()
+		reached[l.name] = at
 	}
 	if current.settled(reached).equals(current) {
 		return len(reached) == 0, nil

@@ -36,7 +36,7 @@ func (w *world) win(key string) {
 func TestAnAddedRuleMissesNothingAndTheOthersRepeatNothing(t *testing.T) {
 	for name, added := range map[string]release{"step": mailWhen[won], "call": mailByCall[won](succeeds)} {
 		t.Run(name, func(t *testing.T) {
-			onBoth(t, func(_ *testing.T, w *world) {
+			onBoth(t, func(t *testing.T, w *world) {
 				before, after := chargeAs("old "), both(chargeAs("new "), added)
 
 				old := w.start(before)
@@ -50,7 +50,9 @@ func TestAnAddedRuleMissesNothingAndTheOthersRepeatNothing(t *testing.T) {
 				old = w.start(before)
 				w.win("rollback")
 				old.stop()
+				startedAt := time.Now()
 				w.finish(after)
+				require.Less(t, time.Since(startedAt), time.Second)
 
 				w.requireTypes("mail-before", "")
 				for _, key := range []string{"rollout", "new", "rollback"} {
@@ -142,7 +144,7 @@ func TestACrashAfterAnyWriteOfATakeoverLosesNothing(t *testing.T) {
 			r.stop()
 
 			var replies atomic.Int64
-			w.srv.Intercept(func(f *eventstoretest.Frame) eventstoretest.Fault {
+			repair := w.srv.Intercept(func(f *eventstoretest.Frame) eventstoretest.Fault {
 				if f.Command == messages.WriteEventsCompleted && replies.Add(1) >= writes {
 					return eventstoretest.Drop
 				}
@@ -151,7 +153,7 @@ func TestACrashAfterAnyWriteOfATakeoverLosesNothing(t *testing.T) {
 			crashing.start()
 			time.Sleep(time.Second)
 			crashing.kill()
-			w.srv.Intercept(nil)
+			repair()
 			hasCrashed = replies.Load() >= writes
 
 			r = w.start(old)

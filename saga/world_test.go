@@ -94,7 +94,7 @@ func (w *world) add(stream string, values ...any) {
 
 func (w *world) addUnknown(stream string) {
 	w.t.Helper()
-	_, err := w.client.AppendOne(w.t.Context(), stream, eventstore.Any, eventstore.JSONEvent("unknown", 1))
+	_, err := w.client.AppendOne(w.t.Context(), stream, eventstore.Any, eventstore.JSONEvent("unknown", struct{}{}))
 	require.NoError(w.t, err)
 }
 

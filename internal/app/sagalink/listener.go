@@ -18,6 +18,9 @@ var NewListener func(
 // The saga knows which events its steps have missed, so a listener with a role continues at a checkpoint with any
 // filter. The zero Role is that of an ordinary listener.
 type Role struct {
+	// Listeners is how many listeners of the saga handle events.
+	Listeners int
+
 	// Lead is set for the leader, which calls it each time it has acquired the lease. If the store has no leases, lease
 	// is the store. ctx ends with the lease. The leader handles events afterwards, and calls end before it releases the
 	// lease. isHandover says that it wants a standby to try.
@@ -52,6 +55,9 @@ type Listener interface {
 	Public() any
 	// Progress says how far the listener is: from memory while it is subscribed in this process, or else from its store.
 	Progress(ctx context.Context) (Progress, error)
+	// Reached searches for the oldest event that the listener holds or has yet to handle, and returns a checkpoint before
+	// it. Progress can be earlier, because it passes the events that are left out only from time to time.
+	Reached(ctx context.Context) (eventstore.Checkpoint, error)
 	// Stored loads the progress from store, and fails if it does not belong to the history of the server.
 	Stored(ctx context.Context, store Store) (_ Progress, exists bool, _ error)
 	// Fence takes the lease of a member at once, so that no other instance can save its checkpoint any more.

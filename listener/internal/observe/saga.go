@@ -3,7 +3,10 @@ package observe
 import (
 	"context"
 
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/app/ordering"
 	"github.com/goeventstore/eventstore/internal/app/sagalink"
+	"github.com/goeventstore/eventstore/listener/internal/eventinfo"
 	"github.com/goeventstore/eventstore/listener/internal/progress"
 	"github.com/goeventstore/eventstore/listener/internal/settings"
 )
@@ -16,6 +19,20 @@ func (v *View) Progress(ctx context.Context) (sagalink.Progress, error) {
 		return sagalink.Progress{}, err
 	}
 	return progressAt(ctx, &p)
+}
+
+// Reached implements sagalink.Listener.
+func (v *View) Reached(ctx context.Context) (eventstore.Checkpoint, error) {
+	m, err := v.measure(ctx, v.loadModel)
+	if err != nil {
+		return eventstore.Start, err
+	}
+
+	p := sagalink.Progress{At: ordering.Later(m.model.At.Checkpoint, m.end), Held: m.model.Held.Positions()}
+	if m.next != nil {
+		p.At = eventinfo.CheckpointAt(m.next)
+	}
+	return p.Complete(), nil
 }
 
 // StoredProgress implements Stored of sagalink.Listener.

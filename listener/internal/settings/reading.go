@@ -64,5 +64,7 @@ func (s *Settings) PassAfter() time.Duration {
 	if s.MayBeOvertaken() {
 		return s.SaveAfter
 	}
-	return max(s.SaveAfter, timing.PassOthers)
+
+	// The listeners of an idle saga together save as often as one.
+	return max(s.SaveAfter, timing.PassOthers*time.Duration(max(s.Role.Listeners, 1)))
 }
