@@ -143,6 +143,21 @@ func TestADeadlineWaitsOnlyForTheStepsOfItsAggregate(t *testing.T) {
 	})
 }
 
+func TestADeadlineSoonFollowsACommandWithoutEvents(t *testing.T) {
+	onTCP(t, func(t *testing.T, w *world) {
+		r := w.start(both(sellPerBid(), expiry)).waitIdle()
+		_, err := r.Listeners()[0].Pause(t.Context())
+		require.NoError(t, err)
+		w.add("lot-1", won{}, set{time.Now().Add(time.Second)})
+		time.Sleep(25 * time.Second)
+		w.requireTypes("lot-1", "won set")
+
+		require.NoError(t, r.Listeners()[0].Resume(t.Context()))
+		time.Sleep(1100 * time.Millisecond)
+		w.requireTypes("lot-1", "won set expired")
+	})
+}
+
 func TestADeadlineDoesNotWaitForALaterEvent(t *testing.T) {
 	onTCP(t, func(_ *testing.T, w *world) {
 		rules := both(sellWhenCharged, expiry)
@@ -179,7 +194,7 @@ func TestDeadlinesWaitForStepsThatAreTooFarBehind(t *testing.T) {
 		w.setDue("1", time.Second)
 		time.Sleep(5 * time.Second)
 
-		require.ErrorContains(t, r.Status().Failing["due/lot-1"], "more than 10000 commands behind")
+		require.ErrorContains(t, r.Status().Failing["due/lot-1"], "more than 10000 commands ahead")
 	})
 }
 

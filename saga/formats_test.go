@@ -139,14 +139,21 @@ func TestAStoredRosterIsObeyed(t *testing.T) {
 
 func TestARosterThatIsDamagedIsRefused(t *testing.T) {
 	onTCP(t, func(t *testing.T, w *world) {
-		r := w.declare(mailWhen[won])
-		require.NoError(t, w.client.TruncateBefore(t.Context(), "saga_steps-s", 2))
+		r := w.start(mailWhen[won]).waitIdle()
+		r.stop()
+		w.addUnknown("saga_steps-s")
 		_, err := New(t.Context(), r.client, Config{Name: "s"}, mailWhen[won](r)...)
+		require.ErrorContains(t, err, "4@saga_steps-s is not a record of a saga")
+
+		require.NoError(t, w.client.TruncateBefore(t.Context(), "saga_steps-s", 1))
+		_, err = New(t.Context(), r.client, Config{Name: "s"}, mailWhen[won](r)...)
 		require.ErrorContains(t, err, `"saga_steps-s" has lost its records`)
 
-		w.addUnknown("saga_steps-s")
-		_, err = New(t.Context(), r.client, Config{Name: "s"}, mailWhen[won](r)...)
-		require.ErrorContains(t, err, "2@saga_steps-s is not a record of a saga")
+		_, err = w.client.Delete(t.Context(), "saga_steps-s", eventstore.Any)
+		require.NoError(t, err)
+		w.add("lot-2", won{})
+		w.finish(mailWhen[won])
+		w.requireTypes("mail-2", "mailed")
 	})
 }
 

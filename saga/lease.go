@@ -1,8 +1,10 @@
 package saga
 
 import (
+	"cmp"
 	"context"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/goeventstore/eventstore/internal/app/sagalink"
@@ -13,21 +15,20 @@ import (
 type sharedLease struct {
 	saga        *Saga
 	longestCall time.Duration // the longest timeout of a call
+	calls       atomic.Int64  // how many are under way
 
 	mu      sync.Mutex
 	term    *term         // nil while this replica does not have the lease
-	changed chan struct{} // is closed and replaced when a term begins
+	changed chan struct{} // is closed and replaced when a term begins or ends
 }
 
 // term is one period in which this replica has the lease.
 type term struct {
 	ctx     context.Context //nolint:containedctx // it lasts as long as the term
 	members sync.WaitGroup  // the lanes that work in this term, and its background work
-	calls   sync.WaitGroup  // the calls that are under way
-}
 
-// callGrace is how long a call may take beyond its timeout, to store its outcome.
-const callGrace = 5 * time.Second
+	firstOffer time.Time // when the leader first wanted to hand the lease over; sharedLease.mu guards it
+}
 
 var errRunsAlone = invalid("the listener belongs to a saga: call Run of the saga")
 
@@ -36,7 +37,7 @@ func newSharedLease(s *Saga) *sharedLease {
 }
 
 // lead implements sagalink.Role.Lead.
-func (l *sharedLease) lead(ctx context.Context, lease sagalink.Store) (end func(isHandover bool), _ error) {
+func (l *sharedLease) lead(ctx context.Context, lease sagalink.Store) (end func(), _ error) {
 	s := l.saga
 	if !s.isRunning.Load() {
 		return nil, errRunsAlone
@@ -55,12 +56,8 @@ func (l *sharedLease) lead(ctx context.Context, lease sagalink.Store) (end func(
 	}
 	l.setTerm(t)
 
-	return func(isHandover bool) {
+	return func() {
 		l.setTerm(nil)
-		if isHandover {
-			l.awaitCalls(t)
-		}
-
 		stop()
 		t.members.Wait()
 		s.marks.forget()
@@ -76,17 +73,16 @@ func (l *sharedLease) setTerm(t *term) {
 	l.changed = make(chan struct{})
 }
 
-// awaitCalls lets the calls of a term finish. A step that keeps failing hands the lease over about once a minute, and a
-// slow call would otherwise be interrupted each time.
-func (l *sharedLease) awaitCalls(t *term) {
-	ctx, stop := context.WithTimeout(t.ctx, l.longestCall+callGrace)
-	defer stop()
+// mayHandOver implements sagalink.Role.MayHandOver. A step that keeps failing offers the lease about once a minute, which
+// would interrupt a slow call each time. So the offer is put off until no call is under way, or those that were under way
+// at first have had their time.
+func (l *sharedLease) mayHandOver() bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
 
-	t.members.Go(func() {
-		t.calls.Wait()
-		stop()
-	})
-	<-ctx.Done()
+	t := l.term
+	t.firstOffer = cmp.Or(t.firstOffer, time.Now())
+	return l.calls.Load() == 0 || time.Since(t.firstOffer) > l.longestCall
 }
 
 // join implements sagalink.Role.Join.
@@ -113,22 +109,4 @@ func (l *sharedLease) join(ctx context.Context) (_ context.Context, leave func()
 			return nil, nil, ctx.Err()
 		}
 	}
-}
-
-// whileCalling runs a call as a part of the present term. During a handover it starts none, and waits until the lane is
-// stopped. Outside of Run, as in package listenertest, it just runs the call.
-func (l *sharedLease) whileCalling(ctx context.Context, call func() error) error {
-	l.mu.Lock()
-	t := l.term
-	if t != nil {
-		t.calls.Add(1)
-		defer t.calls.Done()
-	}
-	l.mu.Unlock()
-
-	if t == nil && l.saga.isRunning.Load() {
-		<-ctx.Done()
-		return ctx.Err()
-	}
-	return call()
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/eventsrc"
 	"github.com/goeventstore/eventstore/internal/app/checkpoints"
 	"github.com/goeventstore/eventstore/listener"
 	"github.com/goeventstore/eventstore/typed"
@@ -135,23 +136,45 @@ func TestAProviderThatIsDownStopsNothingElse(t *testing.T) {
 	})
 }
 
-func TestAStepThatHandsTheLeaseOverInterruptsNoCall(t *testing.T) {
+func TestAStepThatHandsTheLeaseOverLetsASlowCallFinish(t *testing.T) {
 	onTCP(t, func(t *testing.T, w *world) {
 		var calls atomic.Int64
-		rules := both(sellWhenCharged, mailByCall[bid](takes(90*time.Second, &calls)))
+		rules := both(sellWhenCharged, mailByCall[bid](takes(3*time.Minute, &calls)))
 		w.start(rules).waitIdle()
 		standby := w.start(rules)
 		w.addUnknown("payment-stuck")
+		w.add("lot-1", bid{})
 
-		for i := range 20 {
-			w.add(fmt.Sprint("lot-", i), bid{})
-			time.Sleep(20 * time.Second)
-		}
+		time.Sleep(3*time.Minute + time.Second)
+		require.EqualValues(t, 1, calls.Load())
+		w.requireTypes("mail-1", "mailed")
+		require.Zero(t, standby.Listeners()[0].Status().Failures)
+
+		time.Sleep(90 * time.Second)
+		require.Positive(t, standby.Listeners()[0].Status().Failures, "the lease has never moved")
+	})
+}
+
+func TestACallThatHangsKeepsNeitherTheStepsNorTheLeaseForGood(t *testing.T) {
+	onTCP(t, func(t *testing.T, w *world) {
+		rules := both(mailWhen[bid], chargeWhenWon(takes(time.Hour, new(atomic.Int64))))
+		r := w.newReplica(events)
+		db := &database{Storage: eventsrc.On(r.client)}
+		db.isDown.Store(true)
+		r.mails = eventsrc.NewStream(db, "mail", events)
+		r.declare(Config{}, rules).start()
+
+		w.add("lot-1", won{}, bid{})
+		time.Sleep(90 * time.Second)
+		db.isDown.Store(false)
+		time.Sleep(45 * time.Second)
+		w.requireTypes("mail-1", "mailed")
+
+		db.isDown.Store(true)
+		w.start(rules)
+		w.add("lot-2", bid{})
 		time.Sleep(6 * time.Minute)
-
-		require.Positive(t, standby.Listeners()[1].Status().Handled, "the lease has never moved")
-		require.EqualValues(t, 20, calls.Load())
-		w.requireTypes("mail-19", "mailed")
+		w.requireTypes("mail-2", "mailed")
 	})
 }
 

@@ -117,11 +117,13 @@ func (r *roster) awaits(listener string) bool {
 }
 
 // settled returns the roster without the checkpoints of steps that their listeners have reached. The listeners must have
-// been moved as takenOver has said.
-func (r *roster) settled(reached map[string]eventstore.Checkpoint) *roster {
+// been moved as takenOver has said for own. Other steps keep their checkpoints even if they name one of those listeners,
+// as they do after a late write of a replica that has lost the lease.
+func (r *roster) settled(own map[string]string, reached map[string]eventstore.Checkpoint) *roster {
 	next := r.clone()
 	for name, e := range r.Steps {
-		at, isRunning := reached[e.Listener]
+		at, isKnown := reached[e.Listener]
+		isRunning := isKnown && own[name] == e.Listener
 		if isRunning && e.At != nil && !ordering.After(*e.At, ordering.Later(at, e.Since)) {
 			e.At = nil
 			next.Steps[name] = e

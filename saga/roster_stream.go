@@ -8,7 +8,6 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/app/sagalink"
-	"github.com/goeventstore/eventstore/listener"
 )
 
 // rosterStream stores a roster with each change. The last one counts, but all must be kept: after a copy to another
@@ -28,36 +27,52 @@ const rosterType = sagalink.TypePrefix + "steps"
 
 // loadOrigin creates the stream if there is none, and reads its origin.
 func (s *rosterStream) loadOrigin(ctx context.Context) error {
-	first, err := s.server.ReadEvent(ctx, s.name, eventstore.Start, fromLeader)
+	page, err := s.server.ReadPage(ctx, s.name, eventstore.Start, 1, fromLeader)
 	if errors.Is(err, eventstore.ErrStreamNotFound) {
 		if _, err := s.save(ctx, &roster{version: eventstore.NoStream}); err != nil {
 			return err
 		}
-		first, err = s.server.ReadEvent(ctx, s.name, eventstore.Start, fromLeader)
-	}
-	if err != nil {
-		return s.explain(err)
+		page, err = s.server.ReadPage(ctx, s.name, eventstore.Start, 1, fromLeader)
 	}
 
-	s.origin = first.Original().Created.UnixMilli()
+	// In a stream that was deleted and written again, a page can end before the first event.
+	for err == nil && len(page.Events) == 0 && !page.End {
+		page, err = s.server.ReadPage(ctx, s.name, page.Next, 100, fromLeader)
+	}
+	if err != nil {
+		return err
+	}
+	if len(page.Events) == 0 {
+		return s.lostRecords()
+	}
+
+	first := page.Events[0].Original()
+	r, err := decodeRoster(first)
+	if err != nil {
+		return err
+	}
+	if len(r.Steps) > 0 {
+		return s.lostRecords()
+	}
+
+	s.origin = first.Created.UnixMilli()
 	return nil
 }
 
 func (s *rosterStream) load(ctx context.Context) (*roster, error) {
 	last, err := s.server.LastEvent(ctx, s.name, fromLeader)
+	if errors.Is(err, eventstore.ErrEventNotFound) {
+		return nil, s.lostRecords()
+	}
 	if err != nil {
-		return nil, s.explain(err)
+		return nil, err
 	}
 	return decodeRoster(last.Original())
 }
 
-// explain makes it a permanent error that the stream has lost its records.
-func (s *rosterStream) explain(err error) error {
-	if errors.Is(err, eventstore.ErrEventNotFound) {
-		return fmt.Errorf("%w: %q has lost its records, which say where each step starts: remove its limits",
-			eventstore.ErrHistoryChanged, s.name)
-	}
-	return err
+func (s *rosterStream) lostRecords() error {
+	return fmt.Errorf("%w: %q has lost its records, which say where each step starts: remove its limits, "+
+		"or delete it to let all steps continue at their checkpoints", eventstore.ErrHistoryChanged, s.name)
 }
 
 func decodeRoster(e *eventstore.Event) (*roster, error) {
@@ -142,60 +157,4 @@ func (s *rosterStream) place(ctx context.Context, r *roster, unplaced map[string
 		}
 	}
 	return fmt.Errorf("%w: $all lacks the records of %q", eventstore.ErrHistoryChanged, s.name)
-}
-
-// register adds the steps that no release has had to the roster, and repairs a roster that was copied.
-func (s *Saga) register(ctx context.Context) error {
-	if err := s.roster.loadOrigin(ctx); err != nil {
-		return err
-	}
-	loaded, err := s.roster.load(ctx)
-	if err != nil {
-		return err
-	}
-	next, err := s.roster.translated(ctx, loaded)
-	if err != nil {
-		return err
-	}
-
-	end, err := s.server.lastOfLog(ctx)
-	if err != nil {
-		return err
-	}
-
-	for _, l := range s.usedLanes() {
-		added := entry{Since: end.Checkpoint()}
-		if len(loaded.Steps) == 0 {
-			if added, err = s.inherit(ctx, l, added); err != nil {
-				return err
-			}
-		}
-
-		for _, st := range l.steps {
-			if name, _ := next.find(st); !hasKey(next.Steps, name) {
-				next.Origin = s.roster.origin
-				next.Steps[name] = added
-			}
-		}
-	}
-
-	_, err = s.roster.replace(ctx, loaded, next)
-	return err
-}
-
-// inherit returns the entry for the steps of a lane in the first roster. If the lane or the saga already has a checkpoint,
-// as from a hand-written saga, the steps continue there. Otherwise they get the entry fresh.
-func (s *Saga) inherit(ctx context.Context, l *lane, fresh entry) (entry, error) {
-	for _, name := range []string{l.name, s.cfg.Name} {
-		_, err := s.cfg.Store.Load(ctx, name)
-		if !errors.Is(err, listener.ErrNoCheckpoint) {
-			return entry{Listener: name}, err
-		}
-	}
-	return fresh, nil
-}
-
-func hasKey[V any](m map[string]V, key string) bool {
-	_, isPresent := m[key]
-	return isPresent
 }

@@ -79,16 +79,18 @@ func TestWhatATakeoverDoesToTheRoster(t *testing.T) {
 
 func TestAStepLosesItsOwnCheckpointWhenItsListenerReachesIt(t *testing.T) {
 	r := &roster{Steps: map[string]entry{
-		"reached":  {Listener: "s", At: new(after(30))},
-		"ahead":    {Listener: "s", At: new(after(50))},
-		"at since": {Since: after(60), Listener: "s", At: new(after(60))},
-		"lacking":  {At: new(after(20))},
+		"reached":            {Listener: "s", At: new(after(30))},
+		"ahead":              {Listener: "s", At: new(after(50))},
+		"at since":           {Since: after(60), Listener: "s", At: new(after(60))},
+		"lacking":            {At: new(after(20))},
+		"of another release": {Listener: "s", At: new(after(20))},
 	}}
 
 	require.Equal(t, map[string]entry{
-		"reached":  {Listener: "s"},
-		"ahead":    {Listener: "s", At: new(after(50))},
-		"at since": {Since: after(60), Listener: "s"},
-		"lacking":  {At: new(after(20))},
-	}, r.settled(map[string]eventstore.Checkpoint{"s": after(30)}).Steps)
+		"reached":            {Listener: "s"},
+		"ahead":              {Listener: "s", At: new(after(50))},
+		"at since":           {Since: after(60), Listener: "s"},
+		"lacking":            {At: new(after(20))},
+		"of another release": {Listener: "s", At: new(after(20))},
+	}, r.settled(map[string]string{"reached": "s", "ahead": "s", "at since": "s"}, map[string]eventstore.Checkpoint{"s": after(30)}).Steps)
 }

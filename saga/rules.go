@@ -59,10 +59,11 @@ func Call[T, E any](
 		}
 
 		c.add(to, e.StreamKey(), opts, func(ctx context.Context, cmd *command) error {
-			return c.saga.lease.whileCalling(ctx, func() error {
-				_, err := to.Call(ctx, cmd.key, cmd.id, call)
-				return err
-			})
+			c.saga.lease.calls.Add(1)
+			defer c.saga.lease.calls.Add(-1)
+
+			_, err := to.Call(ctx, cmd.key, cmd.id, call)
+			return err
 		})
 	}
 

@@ -36,6 +36,12 @@ type horizon struct {
 // roundInterval is the least time between two rounds that ask the server for its time.
 const roundInterval = 20 * time.Millisecond
 
+// These are the longest pauses between two looks at an aggregate that gets no event. A command may well have none.
+const (
+	pauseForSteps     = time.Second
+	pauseAfterFailure = 30 * time.Second
+)
+
 // longestSleep lets the scheduler notice within a second that the clock was set forward.
 const longestSleep = time.Second
 
@@ -45,7 +51,7 @@ func (s *scheduler) run(ctx context.Context) error {
 
 	slots := make(chan struct{}, workers) // each running look holds one
 	times := &s.deadline.times
-	timer := time.NewTimer(0)
+	timer := time.NewTimer(longestSleep)
 	defer timer.Stop()
 
 	for ctx.Err() == nil {
@@ -80,9 +86,9 @@ func (s *scheduler) runRound(ctx context.Context, tasks []task, running *sync.Wa
 		case ctx.Err() != nil:
 			return
 		case err != nil:
-			times.postpone(t.look, 0, err)
+			times.postpone(t.look, pauseAfterFailure, err)
 		case t.at > h.at:
-			times.postpone(t.look, min(time.Duration(t.at-h.at), 1000)*time.Millisecond, errClockBehind)
+			times.postponeUntil(t.look, now()+min(t.at-h.at, 1000), errClockBehind)
 		default:
 			slots <- struct{}{}
 			running.Go(func() {
@@ -157,11 +163,14 @@ func (d *deadline) look(ctx context.Context, t task, w waiting) {
 		return err
 	})
 
-	if err != nil {
-		d.times.postpone(t.look, 0, err)
-		return
+	switch {
+	case errors.Is(err, errWaits):
+		d.times.postpone(t.look, pauseForSteps, err)
+	case err != nil:
+		d.times.postpone(t.look, pauseAfterFailure, err)
+	default:
+		d.times.finish(t.look, next)
 	}
-	d.times.finish(t.look, next)
 }
 
 // decideIfDue stores the decision of an aggregate whose time is not after reached, and returns never. If it has a later

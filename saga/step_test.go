@@ -277,21 +277,25 @@ func TestAStepGetsAnEventThatTheRegistryReplaces(t *testing.T) {
 	})
 }
 
-func TestReplayFailedRunsASkippedStep(t *testing.T) {
+func TestReplayFailedRunsASkippedStepButNoLaterOne(t *testing.T) {
 	onTCP(t, func(t *testing.T, w *world) {
 		r := w.newReplica(events)
 		db := &database{Storage: eventsrc.On(r.client)}
 		db.isDown.Store(true)
 		r.mails = eventsrc.NewStream(db, "mail", events)
-		r.declare(Config{OnFailure: listener.RetryThenSkip(1)}, mailWhen[won]).start()
+		cfg := Config{OnFailure: listener.RetryThenSkip(1)}
+		r.declare(cfg, mailWhen[won]).start()
 
 		w.add("lot-1", won{})
 		r.waitIdle()
-		db.isDown.Store(false)
+		r.stop()
+
+		r = w.newReplica(events).declare(cfg, both(mailWhen[won], chargeAs(""))).start().waitIdle()
 		handled, err := r.Listeners()[0].ReplayFailed(t.Context())
 		require.NoError(t, err)
 		require.Equal(t, 1, handled)
 		w.requireTypes("mail-1", "mailed")
+		w.requireTypes("payment-1", "")
 	})
 }
 

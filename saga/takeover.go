@@ -22,6 +22,7 @@ type takeover struct {
 	saga  *Saga
 	lease sagalink.Store
 
+	own     map[string]string     // the listener of each of our steps
 	stepsAt eventstore.Checkpoint // where the lane of steps continues
 }
 
@@ -62,6 +63,7 @@ func (t *takeover) moveListeners(ctx context.Context) error {
 		stored[name] = sagalink.Progress{At: to}
 	}
 
+	t.own = own
 	t.stepsAt = stored[s.steps.name].At
 	s.roster.current.Store(next)
 	return nil
@@ -191,7 +193,7 @@ func (t *takeover) settleOnce(ctx context.Context) (isDone bool, _ error) {
 		}
 		reached[l.name] = at
 	}
-	if current.settled(reached).equals(current) {
+	if current.settled(t.own, reached).equals(current) {
 		return len(reached) == 0, nil
 	}
 
@@ -202,11 +204,11 @@ func (t *takeover) settleOnce(ctx context.Context) (isDone bool, _ error) {
 	if err := t.confirm(ctx); err != nil {
 		return false, err
 	}
-	if _, err := s.roster.replace(ctx, loaded, loaded.settled(reached)); err != nil {
+	if _, err := s.roster.replace(ctx, loaded, loaded.settled(t.own, reached)); err != nil {
 		return false, err
 	}
 
-	s.roster.current.Store(current.settled(reached))
+	s.roster.current.Store(current.settled(t.own, reached))
 	return false, nil
 }
 

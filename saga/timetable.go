@@ -2,34 +2,12 @@ package saga
 
 import (
 	"container/heap"
-	"maps"
-	"slices"
 	"sync"
 	"time"
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/app/checkpoints"
-	"github.com/goeventstore/eventstore/internal/app/ordering"
 )
-
-// instant is a time in Unix milliseconds, which is as exact as the times of all servers are.
-type instant int64
-
-const never instant = 0
-
-func now() instant { return instantOf(time.Now()) }
-
-func instantOf(t time.Time) instant { return instant(t.UnixMilli()) }
-
-// firstInstantAfter returns the first instant at which a clock is sure to have passed due, or never if due is zero.
-func firstInstantAfter(due time.Time) instant {
-	if due.IsZero() {
-		return never
-	}
-	return instantOf(due) + 1
-}
-
-func (i instant) add(d time.Duration) instant { return i + instant(d.Milliseconds()) }
 
 const (
 	// window is how far ahead the heap reaches. To keep all times in it would take a third more memory.
@@ -148,54 +126,6 @@ func (t *timetable) signal() {
 	}
 }
 
-// setAfterEvent stores a time that was read after an event.
-func (t *timetable) setAfterEvent(key string, at instant, event eventstore.Checkpoint) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-
-	t.set(key, at, now())
-	t.changes[key] = event
-	delete(t.scanned, key)
-}
-
-// merge stores the times of a record of the list, which cover the events before a checkpoint. It keeps newer ones.
-func (t *timetable) merge(times map[string]instant, covered eventstore.Checkpoint) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-
-	now := now()
-	for key, at := range times {
-		if !ordering.After(t.changes[key], covered) {
-			t.set(key, at, now)
-		}
-	}
-}
-
-// scan stores the time that read returns for a key, unless an event has given it a newer one meanwhile. The list gets
-// each open time, because other replicas take it from there.
-func (t *timetable) scan(key string, read func() (at instant, isValid bool)) {
-	t.mu.Lock()
-	t.scanned[key] = true
-	t.mu.Unlock()
-
-	at, isValid := read()
-
-	t.mu.Lock()
-	defer t.mu.Unlock()
-
-	isNewest := t.scanned[key]
-	delete(t.scanned, key)
-	if isValid && isNewest && (at != never || t.times[key] != never) {
-		t.set(key, at, now())
-		t.noteChange(key, eventstore.Start)
-	}
-}
-
-// noteChange records that the list may lack the time of a key. t.mu must be locked.
-func (t *timetable) noteChange(key string, event eventstore.Checkpoint) {
-	t.changes[key] = ordering.Later(t.changes[key], event)
-}
-
 // advance starts the looks whose time has come. t.mu must be locked.
 func (t *timetable) advance(now instant) {
 	if now >= t.windowEnd {
@@ -282,99 +212,43 @@ func (t *timetable) finish(l *look, at instant) {
 	t.endLook(l, now)
 }
 
-// postpone lets a look run again after a pause, or at once if the aggregate has changed. A pause of 0 stands for one that
-// grows with the attempts.
-func (t *timetable) postpone(l *look, pause time.Duration, reason error) {
+// postpone lets a look run again after a pause that doubles up to longest, or at once if the aggregate has changed. With
+// many looks the pause can be longer, so that there are about a thousand retries a second.
+func (t *timetable) postpone(l *look, longest time.Duration, reason error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 
-	now := now()
+	longest = max(longest, time.Duration(len(t.looks))*time.Millisecond)
+	pause := min(roundInterval<<min(l.attempts, 20), longest)
+	l.attempts++
+	t.retry(l, now().add(pause), reason)
+}
+
+// postponeUntil is like postpone, with the time of the next look.
+func (t *timetable) postponeUntil(l *look, at instant, reason error) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.retry(l, at, reason)
+}
+
+// retry sets the alarm of a taken look. t.mu must be locked.
+func (t *timetable) retry(l *look, at instant, reason error) {
 	l.err = reason
 	if l.isOutdated {
-		t.endLook(l, now)
+		t.endLook(l, now())
 		return
 	}
 
-	if pause == 0 {
-		pause = min(roundInterval<<min(l.attempts, 16), longestRetryPause)
-		l.attempts++
-	}
 	l.isTaken = false
-	l.retryAt = now.add(pause)
-	t.setAlarm(l.key, l.retryAt)
+	l.retryAt = at
+	t.setAlarm(l.key, at)
 }
-
-const longestRetryPause = 30 * time.Second
 
 // endLook removes a taken look, or makes it ready again if the present time of its key has come. t.mu must be locked.
 func (t *timetable) endLook(l *look, now instant) {
 	l.isTaken = false
 	l.retryAt = never
 	t.set(l.key, t.times[l.key], now)
-}
-
-// takeChanges returns the keys that the list may lack. It forgets those whose events lie before a checkpoint.
-func (t *timetable) takeChanges(covered eventstore.Checkpoint) []string {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-
-	keys := slices.Collect(maps.Keys(t.changes))
-	t.dropChanges(covered)
-	return keys
-}
-
-// restoreChanges undoes takeChanges after a write has failed.
-func (t *timetable) restoreChanges(keys []string, covered eventstore.Checkpoint) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-
-	for _, key := range keys {
-		t.noteChange(key, covered)
-	}
-}
-
-// forgetChanges forgets the keys whose events lie before a checkpoint.
-func (t *timetable) forgetChanges(covered eventstore.Checkpoint) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	t.dropChanges(covered)
-}
-
-// dropChanges makes a new map, because a map never gives memory back. t.mu must be locked.
-func (t *timetable) dropChanges(covered eventstore.Checkpoint) {
-	later := make(map[string]eventstore.Checkpoint)
-	for key, event := range t.changes {
-		if ordering.After(event, covered) {
-			later[key] = event
-		}
-	}
-	t.changes = later
-}
-
-// sizes returns the numbers of open times and of changes.
-func (t *timetable) sizes() (open, changes int) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	return len(t.times), len(t.changes)
-}
-
-// keys returns the keys that have a time.
-func (t *timetable) keys() []string {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	return slices.AppendSeq(make([]string, 0, len(t.times)), maps.Keys(t.times))
-}
-
-// timesOf returns the time of each key, which may be never.
-func (t *timetable) timesOf(keys []string) map[string]instant {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-
-	times := make(map[string]instant, len(keys))
-	for _, key := range keys {
-		times[key] = t.times[key]
-	}
-	return times
 }
 
 // counts describes a timetable.
@@ -422,25 +296,4 @@ func (t *timetable) anyDue() (key string, isDue bool, _ error) {
 		return key, true, l.err
 	}
 	return "", false, nil
-}
-
-// alarm says when something is to be done for a key.
-type alarm struct {
-	key string
-	at  instant
-}
-
-// alarms is a heap with the earliest alarm first.
-type alarms []alarm
-
-func (h *alarms) Len() int           { return len(*h) }
-func (h *alarms) Less(i, j int) bool { return (*h)[i].at < (*h)[j].at }
-func (h *alarms) Swap(i, j int)      { (*h)[i], (*h)[j] = (*h)[j], (*h)[i] }
-func (h *alarms) Push(a any)         { *h = append(*h, a.(alarm)) }
-
-func (h *alarms) Pop() any {
-	last := len(*h) - 1
-	a := (*h)[last]
-	*h = slices.Delete(*h, last, last+1)
-	return a
 }

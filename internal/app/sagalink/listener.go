@@ -23,8 +23,10 @@ type Role struct {
 
 	// Lead is set for the leader, which calls it each time it has acquired the lease. If the store has no leases, lease
 	// is the store. ctx ends with the lease. The leader handles events afterwards, and calls end before it releases the
-	// lease. isHandover says that it wants a standby to try.
-	Lead func(ctx context.Context, lease Store) (end func(isHandover bool), err error)
+	// lease.
+	Lead func(ctx context.Context, lease Store) (end func(), err error)
+	// MayHandOver is asked when the leader wants a standby to try. If it returns false, the leader goes on.
+	MayHandOver func() bool
 	// IsIdle says that the leader handles no events, and only holds the lease.
 	IsIdle bool
 

@@ -20,7 +20,7 @@ import (
 // This file lets the listeners of a saga share one lease; see sagalink.Role.
 
 // lead calls Work.Follow. In the leader of a saga, it lets the members work for as long.
-func (m *Manager) lead(ctx context.Context, store settings.Store) (err error) {
+func (m *Manager) lead(ctx context.Context, store settings.Store) error {
 	role := &m.cfg.Role
 	if role.Lead == nil {
 		return m.work.Follow(ctx, store)
@@ -30,14 +30,20 @@ func (m *Manager) lead(ctx context.Context, store settings.Store) (err error) {
 	if err != nil {
 		return timing.UnlessCanceled(ctx, errkind.FromStore(err))
 	}
-	defer func() { end(m.isHandover(err)) }()
+	defer end()
 
 	if role.IsIdle {
 		m.tracker.SetState(progress.Idle)
 		<-ctx.Done()
 		return nil
 	}
-	return m.work.Follow(ctx, store)
+
+	for {
+		err := m.work.Follow(ctx, store)
+		if !m.isHandover(err) || role.MayHandOver() || pause.For(ctx, shortWait) != nil {
+			return err
+		}
+	}
 }
 
 // runMember calls Work.Follow whenever the leader has the lease. It returns when the work stops for another reason than

@@ -9,6 +9,7 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/app/history"
+	"github.com/goeventstore/eventstore/internal/app/sagalink"
 	"github.com/goeventstore/eventstore/internal/app/ordering"
 	"github.com/goeventstore/eventstore/internal/base/pause"
 	"github.com/goeventstore/eventstore/listener/internal/errkind"
@@ -215,7 +216,11 @@ func (r *replay) replayNext(ctx context.Context, record *skipped.Record, isObsol
 			events:   []eventstore.ResolvedEvent{f.Event},
 			isReplay: true,
 		}
-		err := s.do(ctx, ctx)
+		handling := ctx
+		if at, hasPosition := record.Position(); hasPosition && r.cfg.Role.IsSet() {
+			handling = sagalink.WithReplay(ctx, at)
+		}
+		err := s.do(handling, ctx)
 		if err != nil {
 			return err
 		}
