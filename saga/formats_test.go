@@ -100,7 +100,8 @@ func TestTheStoredFormOfADecision(t *testing.T) {
 func TestTheStoredFormOfTheRoster(t *testing.T) {
 	onTCP(t, func(t *testing.T, w *world) {
 		w.finish(both(mailWhen[won], chargeWhenWon(succeeds)))
-		w.finish(mailWhen[won])
+		w.start(mailWhen[won])
+		time.Sleep(time.Second)
 
 		const start = `$saga-steps {"origin":946684800000,"steps":`
 		all := w.records("saga_steps-s")

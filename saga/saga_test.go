@@ -6,14 +6,17 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/eventsrc"
+	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 	"github.com/goeventstore/eventstore/listener"
 	"github.com/goeventstore/eventstore/listener/listenertest"
 	"github.com/goeventstore/eventstore/typed"
@@ -235,5 +238,54 @@ func TestListenertestTriesADecisionWithoutEventsInEachSchedule(t *testing.T) {
 			}
 			return []any{sold{}}
 		}))
+	})
+}
+
+func TestManyReplicasThatStartAtOnceDoEverythingOnce(t *testing.T) {
+	onTCP(t, func(t *testing.T, w *world) {
+		var calls atomic.Int64
+		rules := both(chargeWhenWon(takes(time.Second, &calls)), sellWhenCharged, mailWhen[sold], expiry)
+		w.setMany(20, 10*time.Second)
+		due := w.setDue("last", 10*time.Second)
+
+		var starting sync.WaitGroup
+		for range testenv.ByLane(20, 100) {
+			r := w.newReplica(events)
+			starting.Go(func() {
+				s, err := New(t.Context(), r.client, Config{Name: "s"}, rules(r)...)
+				if assert.NoError(t, err) {
+					w.run(s.Run)
+				}
+			})
+		}
+		starting.Wait()
+
+		w.add("lot-won", won{})
+		time.Sleep(15 * time.Second)
+		w.requireTypes("mail-won", "mailed")
+		w.requireExpired("last", due)
+		require.EqualValues(t, 1, calls.Load())
+		require.Len(t, w.read("saga_steps-s"), 4)
+		require.Empty(t, w.log.all())
+	})
+}
+
+func TestASagaGoesOnAfterAnOutageOfTheServer(t *testing.T) {
+	onBoth(t, func(t *testing.T, w *world) {
+		r := w.start(settlement).waitIdle()
+		w.setDue("1", time.Minute)
+		time.Sleep(time.Second)
+
+		w.srv.Refuse()
+		w.srv.Cut()
+		time.Sleep(10 * time.Minute)
+		require.Equal(t, 1, r.Status().Overdue)
+
+		w.srv.Accept()
+		w.add("lot-2", won{})
+		time.Sleep(time.Minute)
+		w.requireTypes("lot-1", "set expired")
+		w.requireTypes("mail-2", "mailed")
+		require.Equal(t, Status{}, r.Status())
 	})
 }
