@@ -34,6 +34,8 @@ type storedListener struct {
 	written   time.Time // when the record was written; for a generation of a feed, when the feed's lease was
 	usesLease bool      // the listener acquires a lease when it runs
 	feed      string    // for a generation of a feed, the stream that stores the feed's lease
+	// leader is set for a listener of a saga's calls, if the lease under which it works has ended.
+	leader *storedListener
 
 	readErr       error // why readEach could not read the stream
 	isUnrequested bool  // it is a build that the user has not named, and is checked only to judge those that were named
@@ -52,6 +54,8 @@ func (l *storedListener) isReport() bool {
 func (l *storedListener) isStopped() bool {
 	d := l.Listener
 	switch {
+	case l.leader != nil:
+		return true
 	// A status report has no expiry, so we only know that the listener has stopped if the report says so.
 	case l.isReport():
 		return d.State == checkpoints.Exited || d.State == checkpoints.Failed
@@ -122,7 +126,10 @@ func (k *check) readEach(ctx context.Context, streams []string) []storedListener
 	each(found, func(l *storedListener) {
 		k.withSlot(func() { l.readErr = k.read(ctx, l) })
 	})
-	return found
+
+	// Two streams can lead to the same report.
+	slices.SortFunc(found, func(a, b storedListener) int { return cmp.Compare(a.stream, b.stream) })
+	return slices.CompactFunc(found, func(a, b storedListener) bool { return a.stream == b.stream })
 }
 
 // addIfUnread adds an item to the report if the state of a listener could not be read. Finding nothing is an error only
@@ -162,6 +169,10 @@ func (k *check) read(ctx context.Context, l *storedListener) error {
 	own, err := k.readStream(ctx, l.stream)
 	if err != nil {
 		return err
+	}
+
+	if own.worksUnderLeader() {
+		return k.readCalls(ctx, &own, l)
 	}
 
 	// A stream such as "name/3" may hold only the checkpoint for one generation of a feed. Get its lease from "name".
@@ -224,6 +235,10 @@ func (k *check) readStream(ctx context.Context, stream string) (storedListener, 
 
 func (k *check) checkListener(ctx context.Context, first storedListener) ListenerReport { //nolint:gocritic // a copy, because others read the original
 	l := &first
+	if l.deadlines() != nil {
+		return k.checkDeadline(ctx, l)
+	}
+
 	var s sample
 	refresh := func() bool {
 		now := *l
@@ -243,7 +258,7 @@ func (k *check) checkListener(ctx context.Context, first storedListener) Listene
 
 	// The listener may be in the middle of a failover. Give another instance time to take over, then look again.
 	handover := min(2*watchTime, k.stalledAfter())
-	left := min(handover-time.Since(l.written), handover)
+	left := min(handover-time.Since(l.holder().written), handover)
 	if l.isStopped() && s.mayHaveBacklog() && left > 0 && pause.For(ctx, left) == nil {
 		k.withSlot(func() { refresh() })
 	}
@@ -290,12 +305,17 @@ func (k *check) listenerSample(ctx context.Context, l *storedListener) sample {
 	if d.Build != nil {
 		s.Model = d.Build.Model
 	}
+	if d.OnlyLeads {
+		s.Lag = new(int64)
+		return s
+	}
+
 	s.Stream = d.Stream
 	s.progressed = d.Advanced
 	s.counters = map[string]int64{"position": counterOf(l.Reached())}
 
-	isRunning := l.isReport() || l.hasValidLease()
-	isCaughtUp := d.State == checkpoints.CaughtUp && isRunning && l.feed == ""
+	isRunning := l.isReport() || l.hasValidLease() || l.worksUnderLeader()
+	isCaughtUp := d.State == checkpoints.CaughtUp && isRunning && l.feed == "" && l.leader == nil
 	// Trust a recent status report that shows no problem, even if its position is old. If the listener had fallen
 	// behind since then, it would have sent a new report at once.
 	isRecentlyHealthy := l.isReport() && d.Problem == "" && time.Since(l.written) < maxReportDelay
