@@ -9,6 +9,7 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/app/checkpoints"
+	"github.com/goeventstore/eventstore/internal/app/sagalink"
 	"github.com/goeventstore/eventstore/typed"
 )
 
@@ -39,6 +40,11 @@ func isLibraryRecord(e *eventstore.Event) bool {
 		return strings.HasSuffix(e.Stream, "~scavenges")
 	}
 	return false
+}
+
+// isSagaRecord reports whether e is a record in which a saga keeps its steps, its deadlines or a decision without events.
+func isSagaRecord(e *eventstore.Event) bool {
+	return strings.HasPrefix(e.Stream, sagalink.RecordPrefix) && strings.HasPrefix(e.Type, sagalink.TypePrefix)
 }
 
 // isCheckpointRecord reports whether data is a checkpoint or lease that listener.StreamStore has written.

@@ -12,8 +12,10 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/atomicstore"
+	"github.com/goeventstore/eventstore/cmd/eventstore/internal/testsaga"
 	"github.com/goeventstore/eventstore/eventsrc"
 	"github.com/goeventstore/eventstore/listener"
+	"github.com/goeventstore/eventstore/saga"
 	"github.com/goeventstore/eventstore/server"
 	"github.com/goeventstore/eventstore/typed"
 )
@@ -104,6 +106,36 @@ func TestAllEventsHidesLibraryRecords(t *testing.T) {
 		require.NotEmpty(t, v.listAll("end", "prefix", "saga-"))
 		require.NotEmpty(t, v.listAll("end", "type", "checkpoint"))
 		require.NotEmpty(t, v.call("GET events", "stream", "saga-single").Events)
+	})
+}
+
+// writeSagaRecords runs a saga until it has stored each kind of record. It also stores four events of lots and payments.
+func (v *visitor) writeSagaRecords() {
+	t := v.t
+	t.Helper()
+	house := testsaga.New(v.client, new(testsaga.Faults))
+	s, err := saga.New(t.Context(), v.client, saga.Config{Name: "sale"}, house.Charge(), house.Sell(), house.Close())
+	require.NoError(t, err)
+	require.NoError(t, house.Add(t.Context(), "1", testsaga.Opened{}, testsaga.Withdrawn{}, testsaga.Won{}))
+
+	ctx, stop := context.WithTimeout(t.Context(), time.Minute)
+	ended := make(chan error)
+	go func() { ended <- s.Run(ctx) }()
+	err = s.WaitIdle(ctx)
+	stop()
+	require.NoError(t, errors.Join(err, <-ended))
+}
+
+func TestAllEventsHidesTheRecordsOfASaga(t *testing.T) {
+	overBoth(t, func(t *testing.T, v *visitor) {
+		v.writeSagaRecords()
+		require.Equal(t, []string{"charged", "won", "withdrawn", "opened"}, typesOf(v.listAll("end")))
+		require.Empty(t, v.listAll("end", "prefix", "saga"))
+		require.Subset(t, typesOf(v.listAll("end", "system", "1")), []string{"$saga-steps", "$saga-noop", "$saga-deadlines"})
+		require.Equal(t, []string{"$saga-noop"}, typesOf(v.listAll("end", "prefix", "saga_noop")))
+
+		v.write("saga_book-1", rawJSON("told", `{}`))
+		require.Equal(t, []string{"told"}, typesOf(v.listAll("end", "prefix", "saga")))
 	})
 }
 

@@ -118,6 +118,29 @@ module.exports = async function listeners({site, page, text, texts, until, see, 
   assert.match(await text(), /Build\s+lots_v3_b4n6r3te/);
   await look('build-failed');
 
+  // The deadlines of sagas appear with the listeners, and have their own figures.
+  await open('listeners', 'auction/lot/calm');
+  assert.match(await text(), /overdue\s+deadline auction\/lot\/due\s.*?lot-7: cannot close\s+Open\s+30\s+Overdue\s+2\s+Failing\s+1\s/s);
+  assert.deepEqual(await texts('.items.deadline td'), ['auction/lot/calm', 'ok', '1,200', '0', '0']);
+  await look('deadlines');
+  await go(() => click('auction/lot/due'), 'Last error');
+  assert.equal(await loudest(), 'overdue');
+  assert.match(await text(), /Deadline\s.*lot-7: cannot close\s+Open\s+30\s+Overdue\s+2\s+Failing\s+1\s+Last report/s);
+  assert.doesNotMatch(await text(), /Lag|Progress|Checkpoint/);
+  assert.deepEqual(await greens(), []);
+  await look('deadline-overdue');
+  await openReport('auction/lot/silent', 'make sure that it is running');
+  assert.equal(await loudest(), 'stopped');
+  assert.deepEqual(await greens(), []);
+
+  // The list of streams has those of a saga only on request.
+  await append('saga_noop-auction', '$saga-noop', {}, 1, site.ListenersHTTP);
+  await open('streams?search=auction', 'listener_report-auction/lot/due');
+  assert.doesNotMatch(await text(), /saga_noop/);
+  await page.getByLabel('System streams').check();
+  await see('saga_noop-auction');
+  await open('streams?search=saga_', 'saga_noop-auction');
+
   // The records of all these listeners appear in "All events" only with the system events, also on live and older pages.
   const types = async () => new Set(await texts('.events .type'));
   const places = async () => (await texts('.events .place')).join('\n');

@@ -34,6 +34,12 @@ func stageListeners(t *testing.T, grpc bool) (web, api string) {
 	s.Append("refunds", 8)
 	s.Report("dead", incidents.Object{"stream": "refunds", "handled": "after 2", "progress": 0.375, "remainingSeconds": 200, "problem": "events are held"})
 	stageBuilds(s)
+	s.Report("auction/lot/silent", incidents.Object{"stream": "$all", "deadlines": incidents.Object{"open": 4}})
+	age.Store(int64(-time.Hour)) // so that these reports do not become too old during a slow test
+	s.Report("auction/lot/calm", incidents.Object{"stream": "$all", "deadlines": incidents.Object{"open": 1200}})
+	s.Report("auction/lot/due", incidents.Object{
+		"stream": "$all", "deadlines": incidents.Object{"open": 30, "overdue": 2, "failing": 1}, "error": "lot-7: cannot close",
+	})
 	age.Store(0)
 	require.NoError(t, s.Admin.CreateUser(t.Context(), admin.NewUser{Login: "guest", FullName: "Guest", Password: "welcome"}))
 	for n := range 12 {

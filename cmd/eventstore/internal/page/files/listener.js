@@ -1,10 +1,15 @@
-// The view of a listener.
+// The view of a listener, or of the deadline of a saga.
 import {get, repeat} from './api.js';
 import {chart, record} from './chart.js';
 import {checkpointLink, fact, h, heading, lag, link, number, refill, streamLink, tile} from './dom.js';
 import {failuresPart, ownError, partitions} from './failures.js';
-import {builds, judgment, notChecked} from './status.js';
+import {builds, deadlineFigures, judgment, notChecked} from './status.js';
 import {age, duration} from './time.js';
+
+const writtenLink = l => link([age(l.written, l.time), ' ago'], 'stream', {name: l.checkpointStream});
+
+const deadlineFacts = d => h('dl.card.facts', null,
+  deadlineFigures(d.deadlines).map(([title, value]) => fact(title, value)), fact('Last report', writtenLink(d)));
 
 function facts(l) {
   return h('dl.card.facts', null,
@@ -13,8 +18,7 @@ function facts(l) {
     fact('Checkpoint', checkpointLink(l)),
     fact('Oldest waiting', age(l.oldestWaiting, l.time) || '–'),
     fact(l.isReport ? 'Reporting instance' : 'Instance', h('bdi', null, l.owner || '–')),
-    fact(l.isReport ? 'Last report' : 'Last record', l.state && `${l.state}, `,
-      link([age(l.written, l.time), ' ago'], 'stream', {name: l.checkpointStream})));
+    fact(l.isReport ? 'Last report' : 'Last record', l.state && `${l.state}, `, writtenLink(l)));
 }
 
 // progressTile shows how much of its stream a listener has passed. It reports that only while it is far from the end.
@@ -41,15 +45,15 @@ export async function listener(params, signal, progress) {
     const samples = record(l.checkpointStream, l);
     view.classList.toggle('troubled', l.isProblem || l.verdict === 'unknown');
     refill(above,
-      judgment(l), ownError(l), facts(l),
-      !isOld && h('div.tiles', null, tile('Lag', lag(l) ?? '?', chart(samples, 'lag')), progressTile(l)));
+      judgment(l), ownError(l), l.deadlines ? deadlineFacts(l) : facts(l),
+      !isOld && !l.deadlines && h('div.tiles', null, tile('Lag', lag(l) ?? '?', chart(samples, 'lag')), progressTile(l)));
     failures.update(l);
     refill(below, !isOld && partitions(l, params), builds(l), notChecked(l.notes));
     return l;
   }
 
   progress('Checking the listener…');
-  const {name, model} = await update();
+  const {name, model, deadlines} = await update();
   repeat(5000, signal, status, update);
-  return [heading(model ? 'Build of the model' : 'Listener', model ?? name), status, view];
+  return [heading(model ? 'Build of the model' : deadlines ? 'Deadline' : 'Listener', model ?? name), status, view];
 }

@@ -3,7 +3,7 @@ import {get, repeat, sessionKey} from './api.js';
 import {count, h, heading, lag, link, note, number, parkedCount, refill, streamLink, table} from './dom.js';
 import {age, time} from './time.js';
 
-const kinds = {node: 'Nodes', group: 'Groups', projection: 'Projections', listener: 'Listeners'};
+const kinds = {node: 'Nodes', group: 'Groups', projection: 'Projections', listener: 'Listeners', deadline: 'Deadlines'};
 const quiet = {ok: 'good', disabled: 'off', old: 'off'};
 
 function nameOf({kind, name, model, stream, checkpointStream}) {
@@ -27,8 +27,11 @@ function unhandled({parked = 0, held = 0, skipped = 0, parkedIsLowerBound}) {
 
 const lagOf = item => item.verdict === 'old' ? '' : lag(item) ?? '?';
 
+// deadlineFigures returns the titles and the values of the numbers in the last report of a deadline.
+export const deadlineFigures = ({open, overdue, failing}) => [['Open', number(open)], ['Overdue', number(overdue)], ['Failing', number(failing)]];
+
 // figures returns the titles and the values of what is measured for a kind of item.
-const figures = (item, now) => [
+const figures = (item, now) => item.deadlines ? deadlineFigures(item.deadlines) : [
   ...item.kind === 'group' ? [['Consumers', item.consumers?.toString()], ['Parked', parkedCount(item.parked)]] : [],
   ...item.kind === 'listener' ? unhandled(item) : [],
   ...item.kind === 'node' ? [] : [['Lag', lagOf(item)], ['Oldest waiting', age(item.oldestWaiting, now)]],
@@ -61,11 +64,13 @@ export const builds = ({model, builds: items = [], time: now}) => items.length >
 
 // section shows the items of one kind that are no problem.
 function section(kind, items, now) {
-  const first = item => [nameOf(item), kind !== 'node' && item.detail && h('p.detail', null, item.detail), failures(item)];
+  const hasStream = kind !== 'node' && kind !== 'deadline'; // the columns of the others have all that their detail says
+  const first = item => [nameOf(item), hasStream && item.detail && h('p.detail', null, item.detail), failures(item)];
+  const stream = item => hasStream ? [item.stream && streamLink(item.stream)] : [];
   return h(`section.items.${kind}`, {'aria-label': kinds[kind]}, kind === 'node'
     ? table([kinds[kind], 'Verdict', 'Detail'], items.map(item => [first(item), verdict(item), item.detail]))
-    : table([kinds[kind], 'Verdict', 'Stream', ...figures(items[0], now).map(([title]) => ' ' + title)],
-      items.map(item => [first(item), verdict(item), item.stream && streamLink(item.stream), ...figures(item, now).map(([, value]) => value)])));
+    : table([kinds[kind], 'Verdict', ...hasStream ? ['Stream'] : [], ...figures(items[0], now).map(([title]) => ' ' + title)],
+      items.map(item => [first(item), verdict(item), ...stream(item), ...figures(item, now).map(([, value]) => value)])));
 }
 
 // summary never calls a server healthy of which only a part was checked.
@@ -98,9 +103,9 @@ function content(report) {
   ];
 }
 
-// listenersOnly is content for the listeners of a report. That none was found is no good news.
+// listenersOnly is content for the listeners and deadlines of a report. That none was found is no good news.
 function listenersOnly(report) {
-  const items = report.items.filter(item => item.kind === 'listener');
+  const items = report.items.filter(item => item.kind === 'listener' || item.kind === 'deadline');
   const problems = items.filter(item => item.isProblem).length;
   const isCut = report.items.length < report.total;
   return [

@@ -28,7 +28,8 @@ export async function streams(params, signal) {
   const show = () => {
     const text = search.value.toLowerCase();
     const withSystem = system.control.checked || text.startsWith('$');
-    const matches = recent?.streams.filter(s => (withSystem || !s.stream.startsWith('$')) && s.stream.toLowerCase().includes(text)) ?? [];
+    const isHidden = s => s.stream.startsWith('$') || s.isOfSaga && !text.startsWith('saga_');
+    const matches = recent?.streams.filter(s => (withSystem || !isHidden(s)) && s.stream.toLowerCase().includes(text)) ?? [];
     const found = exact.stream ? [exact, ...matches.filter(s => s.stream !== exact.stream)] : matches;
     refill(result,
       exact.deleted && note('The stream with this name has been permanently deleted.'),
