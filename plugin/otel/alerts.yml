@@ -21,9 +21,12 @@ groups:
         expr: | # the second line is for a replica that gives up before its first scrape
           increase(eventstoredb_listener_given_up_total[10m]) > 0
           or (eventstoredb_listener_given_up_total > 0 unless eventstoredb_listener_given_up_total offset 10m)
+      - alert: DeadlinesAreOverdue
+        expr: max by (job, eventstoredb_deadline_name) (max_over_time(eventstoredb_deadline_overdue[30s])) > 0
+        for: 2m
       - alert: PasswordIsRejected
         expr: sum by (job) (rate(db_client_operation_duration_seconds_count{error_type="not_authenticated"}[1m])) > 0
         for: 2m
       - alert: NoListenerReports
-        expr: absent(eventstoredb_listener_behind_seconds{job="shop"})
+        expr: absent(eventstoredb_listener_behind_seconds{job="shop"}) and absent(eventstoredb_deadline_open{job="shop"})
         for: 2m

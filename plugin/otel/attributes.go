@@ -40,6 +40,7 @@ const (
 	listenerKey    = attribute.Key("eventstoredb.listener.name")
 	stateKey       = attribute.Key("eventstoredb.listener.state")
 	heldKey        = attribute.Key("eventstoredb.listener.key")
+	deadlineKey    = attribute.Key("eventstoredb.deadline.name")
 )
 
 // serverOf converts host:port to the attributes server.address and server.port. It returns nil for "".

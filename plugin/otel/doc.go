@@ -8,8 +8,8 @@
 //	client, err := eventstore.Connect(ctx, connString, eventstore.WithHooks(telemetry))
 //
 // To follow a trace from the writer of an event to its consumers, call [Telemetry.Inject] when you append, and wrap
-// your handlers with [Telemetry.Handler] or [Telemetry.MessageHandler]. [Telemetry.Observe] and
-// [Telemetry.ObserveListener] export the statistics of a client and a listener.
+// your handlers with [Telemetry.Handler] or [Telemetry.MessageHandler]. [Telemetry.Observe],
+// [Telemetry.ObserveListener] and [Telemetry.ObserveSaga] export the statistics of a client, a listener and a saga.
 //
 // The file alerts.yml in this module has rules for Prometheus, which docs/how-to/observability.md in the repository
 // explains. In names, attributes and the texts of errors, a question mark replaces bytes that are not UTF-8, because
@@ -64,6 +64,18 @@
 // held key. The metric lag is omitted while it is unknown, for example when the listener is stopped. The metric behind
 // is 0 when the listener has caught up, and also grows while the server cannot be reached. The metric problem.duration
 // is 0 if the listener has no problem or is a healthy standby.
+//
+// # Metrics of a saga
+//
+// [Telemetry.ObserveSaga] exports the metrics of the saga's listeners, and these for each deadline, with a name such as
+// settlement/lot/due in the attribute eventstoredb.deadline.name:
+//
+//	eventstoredb.deadline.open      gauge  {deadline}  aggregates whose deadline has not been decided yet
+//	eventstoredb.deadline.overdue   gauge  {deadline}  those of them that have been due for more than a second
+//	eventstoredb.deadline.failing   gauge  {deadline}  those of the overdue ones that have failed or had to wait
+//
+// Each replica counts all deadlines, so take the maximum over the replicas, and not the sum. They are 0 in a replica
+// that does not run the saga.
 //
 // # Spans of calls
 //

@@ -47,6 +47,10 @@ func (r *recorder) metrics(t *testing.T) map[string]int64 {
 				for _, p := range data.DataPoints {
 					put(m.Name, p.Attributes, p.Value)
 				}
+			case metricdata.Gauge[int64]:
+				for _, p := range data.DataPoints {
+					put(m.Name, p.Attributes, p.Value)
+				}
 			case metricdata.Gauge[float64]:
 				for _, p := range data.DataPoints {
 					put(m.Name, p.Attributes, int64(p.Value))

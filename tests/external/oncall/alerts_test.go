@@ -61,6 +61,28 @@ func TestAlertsIgnoreReplacedReplicas(t *testing.T) {
 	}
 }
 
+// The service has a saga with only a deadline, so it has no metric of a listener.
+func TestAlertsOfADeadline(t *testing.T) {
+	testenv.FullLaneOnly(t) // it needs promtool
+	for name, c := range map[string]struct {
+		overdue string
+		alerts  []string
+	}{
+		"none is overdue":            {overdue: "0x60"},
+		"a burst takes a minute":     {overdue: "0x10 900x3 0x50"},
+		"one stays overdue":          {overdue: "0x10 1x50", alerts: []string{"DeadlinesAreOverdue"}},
+		"a restart hides it briefly": {overdue: "0x10 1x5 0 1x5 0x40", alerts: []string{"DeadlinesAreOverdue"}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			const labels = `{job="shop",instance="pod-1",eventstoredb_deadline_name="billing/bill/due"}`
+			requireFiring(t, []map[string]string{
+				{"series": "eventstoredb_deadline_open" + labels, "values": "1000x60"},
+				{"series": "eventstoredb_deadline_overdue" + labels, "values": c.overdue},
+			}, 0, 15*time.Minute, c.alerts)
+		})
+	}
+}
+
 type object = map[string]any
 
 // requireFiring requires that exactly these alerts of the manual fire between two times of a history.

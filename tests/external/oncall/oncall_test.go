@@ -75,7 +75,15 @@ func TestASickServiceSaysWhy(t *testing.T) {
 		"a rejected password": {
 			func(s *shop) error { return s.admin.ResetPassword(s.t.Context(), user, "another") },
 			"not authenticated",
-			[]string{"ListenerHasAProblem", "ListenerIsBehind", "PasswordIsRejected"},
+			[]string{"DeadlinesAreOverdue", "ListenerHasAProblem", "ListenerIsBehind", "PasswordIsRejected"},
+		},
+		"a deadline whose decision fails": {
+			func(s *shop) error {
+				s.billsCannotEnd.Store(true)
+				return nil
+			},
+			"the bill cannot end",
+			[]string{"DeadlinesAreOverdue"},
 		},
 		"a handler that cannot keep up": {
 			func(s *shop) (err error) {
@@ -151,6 +159,7 @@ type shop struct {
 
 	warnings, errors lines
 	payments         atomic.Int64
+	billsCannotEnd   atomic.Bool
 	mailed           sync.Map // by the number of a fee
 }
 

@@ -19,15 +19,17 @@ import (
 	"github.com/goeventstore/eventstore/internal/base/pause"
 	"github.com/goeventstore/eventstore/listener"
 	"github.com/goeventstore/eventstore/persistent"
+	"github.com/goeventstore/eventstore/saga"
 	"github.com/goeventstore/eventstore/typed"
 )
 
 type (
 	paid     struct{ Cents int }
 	credited struct{ Cents int }
+	billed   struct{ Due time.Time }
 )
 
-var events = typed.NewRegistry[any](typed.JSON[paid]("paid"), typed.JSON[credited]("credited"))
+var events = typed.NewRegistry[any](typed.JSON[paid]("paid"), typed.JSON[credited]("credited"), typed.JSON[billed]("billed"))
 
 // These amounts cause trouble in the read model.
 const (
@@ -35,7 +37,7 @@ const (
 	slow   = -2 // it takes five seconds
 )
 
-// replica is a process of the shop, with a read model, a saga, a worker, and aggregates with snapshots.
+// replica is a process of the shop, with a read model, a hand-written and a declared saga, a worker, and aggregates with snapshots.
 type replica struct {
 	shop   *shop
 	client *eventstore.Client
@@ -62,6 +64,9 @@ func (s *shop) start(model string) *replica {
 		_, err := telemetry.ObserveListener(l)
 		require.NoError(t, err)
 	}
+	billing := r.newBilling()
+	_, err := telemetry.ObserveSaga(billing)
+	require.NoError(t, err)
 	worker, err := persistent.CreateAndJoin(t.Context(), r.client, persistent.Config{Stream: "fee-house", Group: "mailer"}, persistent.DefaultSettings())
 	require.NoError(t, err)
 
@@ -69,6 +74,7 @@ func (s *shop) start(model string) *replica {
 	serving, stopServing := context.WithCancel(running)
 	var background, requests sync.WaitGroup
 	background.Go(func() { s.recordError(listener.RunAll(running, listeners...)) })
+	background.Go(func() { s.recordError(billing.Run(running)) })
 	background.Go(func() { s.recordError(worker.Run(running, 4, r.mail)) })
 	r.stop = sync.OnceFunc(func() {
 		stopServing()
@@ -95,12 +101,32 @@ func (r *replica) newListeners(model string) []*listener.Listener {
 	fees := eventsrc.NewStream(eventsrc.On(r.client), "fee", events)
 	cfg = listener.Config{Stream: eventstore.AllStreams, Where: eventstore.Category("order"), Parallel: 4}
 	cfg.Name, cfg.Store = "fees", listener.StreamStore(r.client, "checkpoint-")
-	saga, err := listener.New(r.client, cfg, typed.Handler(events, func(ctx context.Context, e typed.Event[any]) error {
+	crediting, err := listener.New(r.client, cfg, typed.Handler(events, func(ctx context.Context, e typed.Event[any]) error {
 		_, err := fees.Save(ctx, "house", fees.Insert(credited(e.Value.(paid))).With(eventsrc.Once(e.Event.ID.String())))
 		return err
 	}))
 	require.NoError(r.shop.t, err)
-	return []*listener.Listener{r.model, saga}
+	return []*listener.Listener{r.model, crediting}
+}
+
+// newBilling returns a saga that bills each payment with a call, and ends the bill at its deadline.
+func (r *replica) newBilling() *saga.Saga {
+	bills := eventsrc.NewStream(eventsrc.On(r.client), "bill", events)
+	latest := bills.View(func(_ billed, e typed.Event[any]) billed { return e.Value.(billed) })
+
+	s, err := saga.New(r.shop.t.Context(), r.client, saga.Config{Name: "billing"},
+		saga.Call(r.orders, bills, time.Minute, func(ctx context.Context, _ typed.Event[paid], _ string) (any, error) {
+			return billed{Due: time.Now().Add(time.Minute)}, pause.For(ctx, 300*time.Millisecond)
+		}),
+		saga.Deadline(latest, "due", func(b billed) time.Time { return b.Due }, func(billed, time.Time) []any {
+			if r.shop.billsCannotEnd.Load() {
+				panic("the bill cannot end")
+			}
+			return []any{billed{}}
+		}),
+	)
+	require.NoError(r.shop.t, err)
+	return s
 }
 
 // project is so slow that a rebuild takes minutes.
