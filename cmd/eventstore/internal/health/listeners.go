@@ -305,12 +305,12 @@ func (k *check) listenerSample(ctx context.Context, l *storedListener) sample {
 	if d.Build != nil {
 		s.Model = d.Build.Model
 	}
+	s.Stream = d.Stream
 	if d.OnlyLeads {
 		s.Lag = new(int64)
 		return s
 	}
 
-	s.Stream = d.Stream
 	s.progressed = d.Advanced
 	s.counters = map[string]int64{"position": counterOf(l.Reached())}
 

@@ -217,16 +217,19 @@ func TestASagaWhoseReplicasWereKilled(t *testing.T) {
 		s.work()
 		time.Sleep(40 * time.Second)
 		kill()
-		time.Sleep(15 * time.Second)
+		time.Sleep(16 * time.Second)
 
 		// Only a StreamStore shows that the lease has expired.
 		idle, waitedFor := "stopped", "stopped!"
 		if s.store != nil {
-			idle, waitedFor = "ok", "stalled!"
+			idle = "ok"
+			waitedFor = "stalled!"
 		}
 		s.requireVerdicts(s.check(), idle, idle, "ok")
 
 		s.add("7", testsaga.Won{})
+		require.Equal(t, s.store == nil, itemOf(t, s.check(), sagaCalls).Problem)
+
 		time.Sleep(61 * time.Second)
 		r := s.check()
 		s.requireVerdicts(r, idle, waitedFor, "stopped!")
@@ -274,7 +277,19 @@ func TestThePartsOfASagaCanBeNamed(t *testing.T) {
 			r, err := new(health.Checker).CheckListener(t.Context(), serverOf(s.Client, s.Admin), stream)
 			require.NoError(t, err)
 			require.Equal(t, health.OK, r.Verdict, stream)
+			require.Equal(t, r.Name != sagaSteps, r.IsReport, stream)
 		}
+	})
+}
+
+func TestTheOldLeaseOfASagaDoesNotCountOnceItsStoreHasMoved(t *testing.T) {
+	withOneSaga(t, func(t *testing.T, s *sagaScene) {
+		stop, _ := s.start()
+		stop()
+
+		s.store = newDatabase(t)
+		s.start()
+		s.requireHealthFor(time.Second)
 	})
 }
 
