@@ -39,18 +39,15 @@ func (t *Telemetry) ObserveSaga(s *saga.Saga, attrs ...attribute.KeyValue) (metr
 }
 
 func (t *Telemetry) observeDeadlines(s *saga.Saga, attrs []attribute.KeyValue) (metric.Registration, error) {
-	named := make(map[string]metric.ObserveOption)
-	for name := range sagalink.DeadlinesOf(s) {
-		all := append([]attribute.KeyValue{deadlineKey.String(name)}, attrs...)
-		named[name] = metric.WithAttributeSet(attribute.NewSet(validAttributes(all)...))
-	}
+	shared := metric.WithAttributeSet(attribute.NewSet(validAttributes(attrs)...))
 
 	i := t.settings()
 	return i.meter.RegisterCallback(func(_ context.Context, o metric.Observer) error {
 		for name, counts := range sagalink.DeadlinesOf(s) {
-			o.ObserveInt64(i.deadlinesOpen, int64(counts.Open), named[name])
-			o.ObserveInt64(i.deadlinesOverdue, int64(counts.Overdue), named[name])
-			o.ObserveInt64(i.deadlinesFailing, int64(counts.Failing), named[name])
+			named := metric.WithAttributes(deadlineKey.String(validText(name)))
+			o.ObserveInt64(i.deadlinesOpen, int64(counts.Open), named, shared)
+			o.ObserveInt64(i.deadlinesOverdue, int64(counts.Overdue), named, shared)
+			o.ObserveInt64(i.deadlinesFailing, int64(counts.Failing), named, shared)
 		}
 		return nil
 	}, i.deadlinesOpen, i.deadlinesOverdue, i.deadlinesFailing)

@@ -24,19 +24,25 @@ type opened struct {
 	IsBroken bool
 }
 
+// viewed is an event that no rule picks.
+type viewed struct{}
+
 // runSale runs a replica of a saga with a step, a call and a deadline until the test ends.
-func runSale(t *testing.T, srv *eventstoretest.Server) (*saga.Saga, *eventsrc.Stream[opened]) {
+func runSale(t *testing.T, srv *eventstoretest.Server) (*saga.Saga, *eventsrc.Stream[any]) {
 	t.Helper()
 	c := srv.Client(t, eventstore.WithLogger(slog.New(slog.DiscardHandler)))
-	events := typed.NewRegistry[opened](typed.JSON[opened]("opened"))
+	events := typed.NewRegistry[any](typed.JSON[opened]("opened"), typed.JSON[viewed]("viewed"))
 	lots := eventsrc.NewStream(eventsrc.On(c), "lot", events)
-	latest := lots.View(func(_ opened, e typed.Event[opened]) opened { return e.Value })
+	latest := lots.View(func(_ opened, e typed.Event[any]) opened {
+		l, _ := e.Value.(opened)
+		return l
+	})
 	mails := eventsrc.NewStream(eventsrc.On(c), "mail", events)
 
 	s, err := saga.New(t.Context(), c, saga.Config{Name: "sale"},
 		saga.On(mails, lots, func(*saga.Step, typed.Event[opened]) {}),
-		saga.Call(lots, mails, time.Second, func(context.Context, typed.Event[opened], string) (opened, error) { return opened{}, nil }),
-		saga.Deadline(latest, "due", func(l opened) time.Time { return l.Ends }, func(l opened, _ time.Time) []opened {
+		saga.Call(lots, mails, time.Second, func(context.Context, typed.Event[opened], string) (any, error) { return opened{}, nil }),
+		saga.Deadline(latest, "due", func(l opened) time.Time { return l.Ends }, func(l opened, _ time.Time) []any {
 			if l.IsBroken {
 				panic("cannot close")
 			}
@@ -93,6 +99,8 @@ func TestTheListenersOfAHealthySagaShowNoProblemInAnyReplica(t *testing.T) {
 		_, err := lots.Save(t.Context(), "1", lots.Insert(opened{}))
 		require.NoError(t, err)
 		for range 8 {
+			_, err := lots.Save(t.Context(), "1", lots.Insert(viewed{}))
+			require.NoError(t, err)
 			time.Sleep(15 * time.Second)
 			for _, r := range recorders {
 				got := r.metrics(t)

@@ -75,7 +75,7 @@ func TestASickServiceSaysWhy(t *testing.T) {
 		"a rejected password": {
 			func(s *shop) error { return s.admin.ResetPassword(s.t.Context(), user, "another") },
 			"not authenticated",
-			[]string{"DeadlinesAreOverdue", "ListenerHasAProblem", "ListenerIsBehind", "PasswordIsRejected"},
+			[]string{"ListenerHasAProblem", "ListenerIsBehind", "PasswordIsRejected"},
 		},
 		"a deadline whose decision fails": {
 			func(s *shop) error {
