@@ -125,8 +125,8 @@ func (a *auctions) outcomes() map[string]string {
 	return found
 }
 
-// live runs two releases of the saga, and leaves it with work of each kind.
-func (a *auctions) live() {
+// live runs two releases of the saga, and leaves it with work of each kind. With holdsCall, that includes a held call.
+func (a *auctions) live(holdsCall bool) {
 	a.add("past", testsaga.Won{})
 
 	s, stop := a.run()
@@ -142,12 +142,13 @@ func (a *auctions) live() {
 	a.waitIdle(s)
 
 	a.ClosePanics.Store(true) // so that the deadline stays open however slow the test is
-	a.BankIsDown.Store(true)
+	a.BankIsDown.Store(holdsCall)
 	a.add("open", testsaga.Opened{Ends: time.Now().Add(time.Second)})
 	a.add("held", testsaga.Won{})
 	require.Eventually(a.t, func() bool {
-		return s.Status().Open == 2 && s.Listeners()[1].Status().Held != nil
-	}, time.Minute, 5*time.Millisecond)
+		wasCalled := s.Listeners()[1].Status().Held != nil || a.outcomes()["payment-held"] != ""
+		return s.Status().Open == 2 && wasCalled
+	}, time.Minute, 20*time.Millisecond)
 	stop()
 
 	a.add("waiting", testsaga.Won{})
@@ -187,9 +188,12 @@ func requireCopy(t *testing.T, originals, copies []*eventstore.Event) {
 	require.Subset(t, types, []string{"$saga-steps", "$saga-noop", "$saga-deadlines"})
 }
 
+// moveCommands returns the command lines that move all data from one server to another.
+type moveCommands func(from, to, file string) [][]string
+
 func TestAMovedSagaKeepsWorking(t *testing.T) {
 	t.Parallel()
-	for name, commands := range map[string]func(from, to, file string) [][]string{
+	for name, commands := range map[string]moveCommands{
 		"copy": func(from, to, _ string) [][]string {
 			return [][]string{{"copy", "--all", "--connect", from, "--to", to}}
 		},
@@ -197,61 +201,73 @@ func TestAMovedSagaKeepsWorking(t *testing.T) {
 			return [][]string{{"export", file, "--connect", from}, {"import", file, "--connect", to}}
 		},
 	} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			from := newAuctions(t, target(t))
-			to := newAuctions(t, strings.TrimPrefix(targetOverGRPC(t, server.Dialect261()), "--connect="))
-			from.live()
-
-			// This puts the whole copy behind the positions of the source, so that none of those is right by accident.
-			succeed(t, strings.Repeat("1\n", 1000), "append", "other-1", "--connect", to.url)
-			for _, args := range commands(from.url, to.url, filepath.Join(t.TempDir(), "backup.jsonl")) {
-				code, _, stderr := runWith(t, "", args...)
-				require.Zero(t, code, stderr)
-			}
-			requireCopy(t, from.log(), to.log())
-
-			code, at, stderr := from.translate("sale", to)
-			require.Zero(t, code, stderr)
-			require.NoError(t, to.store.Save(t.Context(), "sale", at))
-
-			// The manual says to let a listener with held calls start over.
-			code, _, stderr = from.translate("sale/to-payment", to)
-			require.Equal(t, exitUsage, code)
-			require.Contains(t, stderr, "holds events")
-			require.NoError(t, to.store.Save(t.Context(), "sale/to-payment", eventstore.Start))
-
-			want := map[string]string{
-				"lot-past": "won", "lot-decided": "opened closed", "lot-open": "opened closed",
-				"lot-sold": "won sold", "payment-sold": "charged",
-				"lot-withdrawn": "withdrawn won opened", "payment-withdrawn": "charged", "marks": "$saga-noop",
-			}
-			for _, key := range []string{"mailed", "held", "waiting", "new"} {
-				want["lot-"+key] = "won sold"
-				want["payment-"+key] = "charged"
-				want["mail-"+key] = "mailed"
-			}
-
-			s, stop := to.run(to.Mail())
-			to.add("new", testsaga.Won{})
-			require.Eventually(t, func() bool { return to.outcomes()["lot-open"] != "opened" }, time.Minute, 50*time.Millisecond)
-			to.waitIdle(s)
-			require.Equal(t, want, to.outcomes())
-			require.Equal(t, saga.Status{Open: 1}, s.Status())
-			require.EventuallyWithT(t, func(c *assert.CollectT) {
-				code, stdout, _ := runStatus(t, "--connect", to.url)
-				assert.Zero(c, code, stdout)
-			}, 20*time.Second, 200*time.Millisecond)
-			stop()
-
-			for _, l := range s.Listeners() {
-				require.NoError(t, to.store.Save(t.Context(), l.Name(), eventstore.Start))
-			}
-			s, _ = to.run(to.Mail())
-			to.waitIdle(s)
-			require.Positive(t, s.Listeners()[0].Status().Handled)
-			require.Equal(t, want, to.outcomes(), "a replay stores nothing")
-			require.EqualValues(t, 3, to.Charges.Load())
-		})
+		for _, holdsCall := range []bool{false, true} {
+			t.Run(fmt.Sprintf("%s, held call: %t", name, holdsCall), func(t *testing.T) {
+				t.Parallel()
+				moveSaga(t, commands, holdsCall)
+			})
+		}
 	}
+}
+
+// moveSaga moves a saga as the manual says, and checks that it finishes its work on the target and repeats none.
+func moveSaga(t *testing.T, commands moveCommands, holdsCall bool) {
+	t.Helper()
+	from := newAuctions(t, target(t))
+	to := newAuctions(t, strings.TrimPrefix(targetOverGRPC(t, server.Dialect261()), "--connect="))
+	from.live(holdsCall)
+
+	// This puts the whole copy behind the positions of the source, so that none of those is right by accident.
+	succeed(t, strings.Repeat("1\n", 1000), "append", "other-1", "--connect", to.url)
+	for _, args := range commands(from.url, to.url, filepath.Join(t.TempDir(), "backup.jsonl")) {
+		code, _, stderr := runWith(t, "", args...)
+		require.Zero(t, code, stderr)
+	}
+	requireCopy(t, from.log(), to.log())
+
+	code, at, stderr := from.translate("sale", to)
+	require.Zero(t, code, stderr)
+	require.NoError(t, to.store.Save(t.Context(), "sale", at))
+
+	code, at, stderr = from.translate("sale/to-payment", to)
+	if holdsCall {
+		require.Equal(t, exitUsage, code)
+		require.Contains(t, stderr, "holds events")
+		at = eventstore.Start
+	} else {
+		require.Zero(t, code, stderr)
+	}
+	require.NoError(t, to.store.Save(t.Context(), "sale/to-payment", at))
+
+	want := map[string]string{
+		"lot-past": "won", "lot-decided": "opened closed", "lot-open": "opened closed",
+		"lot-sold": "won sold", "payment-sold": "charged",
+		"lot-withdrawn": "withdrawn won opened", "payment-withdrawn": "charged", "marks": "$saga-noop",
+	}
+	for _, key := range []string{"mailed", "held", "waiting", "new"} {
+		want["lot-"+key] = "won sold"
+		want["payment-"+key] = "charged"
+		want["mail-"+key] = "mailed"
+	}
+
+	s, stop := to.run(to.Mail())
+	to.add("new", testsaga.Won{})
+	require.Eventually(t, func() bool { return to.outcomes()["lot-open"] != "opened" }, time.Minute, 50*time.Millisecond)
+	to.waitIdle(s)
+	require.Equal(t, want, to.outcomes())
+	require.Equal(t, saga.Status{Open: 1}, s.Status())
+	require.EventuallyWithT(t, func(c *assert.CollectT) {
+		code, stdout, _ := runStatus(t, "--connect", to.url)
+		assert.Zero(c, code, stdout)
+	}, 20*time.Second, 200*time.Millisecond)
+	stop()
+
+	for _, l := range s.Listeners() {
+		require.NoError(t, to.store.Save(t.Context(), l.Name(), eventstore.Start))
+	}
+	s, _ = to.run(to.Mail())
+	to.waitIdle(s)
+	require.Positive(t, s.Listeners()[0].Status().Handled)
+	require.Equal(t, want, to.outcomes(), "a replay stores nothing")
+	require.EqualValues(t, 6, from.Charges.Load()+to.Charges.Load(), "each call has succeeded once")
 }
