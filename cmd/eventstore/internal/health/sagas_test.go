@@ -191,6 +191,23 @@ func TestAFailingStepIsTheOnlyProblemOfItsSaga(t *testing.T) {
 	})
 }
 
+func TestCallsSayWhyTheirSagaHasNoLease(t *testing.T) {
+	withOneSaga(t, func(t *testing.T, s *sagaScene) {
+		db := newDatabase(t)
+		s.store = db
+		s.hasSteps = false
+		s.start()
+
+		db.isDown.Store(true)
+		time.Sleep(20 * time.Second)
+		s.add("7", testsaga.Won{})
+		time.Sleep(61 * time.Second)
+		r := s.check()
+		s.requireVerdicts(r, "", "stalled!", "ok")
+		require.Contains(t, itemOf(t, r, sagaCalls).CauseLines()[0], "connection refused")
+	})
+}
+
 func TestASagaThatWasStopped(t *testing.T) {
 	withEachSaga(t, func(t *testing.T, s *sagaScene) {
 		stop, _ := s.start()
