@@ -125,7 +125,7 @@ func TestASickServiceSaysWhy(t *testing.T) {
 				require.NoError(t, tt.fault(s))
 				time.Sleep(5 * time.Minute)
 				require.Contains(t, strings.Join(s.warnings.take(), ""), tt.warning)
-				if name == "a rejected password" { // only then do all series exist
+				if name == "a rejected password" { // only then have all series existed
 					s.prometheus.requireNamesOfRules(t)
 				}
 			})

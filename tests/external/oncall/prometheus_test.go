@@ -96,13 +96,17 @@ func rules(t *testing.T) string {
 	return regexp.MustCompile(`(?m)^#.*\n`).ReplaceAllString(string(file), "")
 }
 
-// requireNamesOfRules requires that the replicas export each metric, label and value that a rule names.
+// requireNamesOfRules requires that the replicas have exported each metric, label and value that a rule names.
 func (p *prometheus) requireNamesOfRules(t *testing.T) {
 	t.Helper()
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	word := regexp.MustCompile(`\w+`)
-	exported := word.FindAllString(strings.Join(slices.Collect(maps.Keys(p.scrapes[len(p.scrapes)-1])), " "), -1)
+	series := make(map[string]string)
+	for _, scrape := range p.scrapes {
+		maps.Copy(series, scrape)
+	}
+	exported := word.FindAllString(strings.Join(slices.Collect(maps.Keys(series)), " "), -1)
 	var named []string
 	for _, name := range word.FindAllString(rules(t), -1) {
 		if strings.Contains(name, "_") && !strings.HasSuffix(name, "_over_time") {
