@@ -392,3 +392,20 @@ func TestADecisionIsFoundFarBackInALongStream(t *testing.T) {
 		})
 	}
 }
+
+func TestAnEpochDeletesNoEventOfAnAggregateWithADeadline(t *testing.T) {
+	onTCP(t, func(t *testing.T, w *world) {
+		r := w.newReplica(events)
+		stream := eventsrc.NewStream(eventsrc.On(r.client), "lot", events)
+		r.lots = eventsrc.NewView(stream, eventsrc.ViewConfig[any, lot]{Evolve: r.evolve, Snapshots: eventsrc.SnapshotsOn(r.client)})
+		r.declare(Config{}, expiry).start()
+		w.setDue("1", 0)
+		r.waitIdle()
+		w.add("lot-1", bid{})
+
+		first, err := r.lots.Epoch(t.Context(), "1")
+		require.NoError(t, err)
+		require.Zero(t, first)
+		w.requireTypes("lot-1", "set expired bid")
+	})
+}

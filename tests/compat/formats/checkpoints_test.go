@@ -89,6 +89,8 @@ func TestTheDescriptionOfAListener(t *testing.T) {
 		"handled":"after C:5/P:5","furthest":"after C:7/P:7","advancedAt":"2026-01-02T03:04:05Z"}}`)
 	requireSameKeys(t, `{"listener":{"name":"lots_v2_m5d2w7hc","stream":"$all","build":{"model":"lots","lineage":"lots_v1_k3x7q2ab",
 		"startedAt":"2026-01-02T03:04:05Z","caughtUpAt":"2026-01-02T03:09:05Z"}}}`)
+	requireSameKeys(t, `{"listener":{"name":"shop/to-mail","stream":"$all","leader":"shop"}}`)
+	requireSameKeys(t, `{"listener":{"name":"shop","stream":"$all","onlyLeads":true}}`)
 	requireSameKeys(t, read(t, filepath.Join(root, "813cd9ca", "report", recordFile)))
 	require.Equal(t, []string{"listener_report-", "exited", "waiting"}, []string{checkpoints.ReportPrefix, checkpoints.Exited, checkpoints.Waiting})
 }
