@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
@@ -16,9 +15,7 @@ import (
 
 // calendarTables has a row for each night that is reserved or confirmed. The column "until" is when a reservation
 // expires, or NULL once it is confirmed.
-const calendarTables = `
-	CREATE TABLE nights (room text, night text, guest text, until timestamptz, PRIMARY KEY (room, night));
-	CREATE INDEX ON nights (until)`
+const calendarTables = `CREATE TABLE nights (room text, night text, guest text, until timestamptz, PRIMARY KEY (room, night))`
 
 var calendarModel = pgxstore.NewModel("calendar", 1, calendarTables).From(roomEvents, "room").
 	On(onReserved).On(onConfirmed).On(onReleased)
@@ -56,15 +53,6 @@ type entry struct {
 func nightsOf(ctx context.Context, calendar *pgxstore.Build, room string, token eventsrc.Token) ([]entry, error) {
 	const query = "SELECT room, night, guest, until IS NULL FROM nights WHERE room = $1 ORDER BY night"
 	rows, err := calendar.After(token).Query(ctx, query, room)
-	if err != nil {
-		return nil, err
-	}
-	return pgx.CollectRows(rows, pgx.RowToStructByPos[entry])
-}
-
-// expiredNights returns the reservations that were not confirmed in time.
-func expiredNights(ctx context.Context, calendar *pgxstore.Build, now time.Time) ([]entry, error) {
-	rows, err := calendar.Query(ctx, "SELECT room, night, guest, until IS NULL FROM nights WHERE until <= $1", now)
 	if err != nil {
 		return nil, err
 	}

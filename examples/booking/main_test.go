@@ -156,14 +156,30 @@ func TestAReservationIsReleasedAcrossARestart(t *testing.T) {
 					time.Sleep(time.Second)
 				}
 				refused(t, h, "confirm blue 2027-03-01 ann", errNoReservation)
-				time.Sleep(releaseInterval + time.Second)
+				time.Sleep(time.Second)
 				require.Equal(t, "2027-03-02 bob confirmed", do(t, h, "show blue"))
 			})
 		})
 	}
 }
 
-func TestTheWorkerSendsAMailAndNamesItsCause(t *testing.T) {
+func TestEachReservationOfARoomIsReleasedAtItsOwnTime(t *testing.T) {
+	bubble(t, func(t *testing.T, client *eventstore.Client, pool *pgxpool.Pool) {
+		h, stop := start(t, client, pool, noMail)
+		defer stop()
+		do(t, h, "add blue", "reserve blue 2027-03-01 ann", "reserve blue 2027-03-03 cat")
+		time.Sleep(time.Minute)
+		do(t, h, "reserve blue 2027-03-02 bob")
+
+		time.Sleep(holdTime - time.Second)
+		require.Equal(t, "2027-03-02 bob reserved", do(t, h, "show blue"))
+
+		time.Sleep(2 * time.Second)
+		require.Equal(t, "all nights are free", do(t, h, "show blue"))
+	})
+}
+
+func TestTheSagaSendsAMailAndNamesItsCause(t *testing.T) {
 	bubble(t, func(t *testing.T, client *eventstore.Client, pool *pgxpool.Pool) {
 		var attempts atomic.Int64
 		h, stop := start(t, client, pool, func(string, string) error {

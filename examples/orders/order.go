@@ -51,7 +51,7 @@ func (o Order) cancel() []OrderEvent {
 	case o.AwaitsPayment:
 		return []OrderEvent{Canceled{Item: o.Item, Quantity: o.Quantity}}
 	}
-	return []OrderEvent{DeclineIgnored{}} // the order holds no items, or has paid for them
+	return nil // the order holds no items, or has paid for them
 }
 
 // requestPayment decides what follows from Reserved.
