@@ -27,8 +27,11 @@
 //
 // Update uses optimistic concurrency instead of locks, so any number of processes can update the same aggregate. If
 // another writer appends first, Update calls the function again with the new state. Pass a [RequestID] to make the call
-// idempotent, or [Once] if it reacts to an event. For an effect outside the event store, such as a charge or an email,
-// use [Stream.Call]. [View.Delete] closes and deletes an aggregate.
+// idempotent. [View.Delete] closes and deletes an aggregate.
+//
+// To update an aggregate in reaction to an event or at a deadline, or to cause an effect outside the event store, such as
+// a charge or an email, use [github.com/goeventstore/eventstore/saga]. A handler of your own uses [Once] and
+// [Stream.Call] instead.
 //
 // [Transact] makes one atomic decision about several aggregates, such as a transfer between two accounts. If you only
 // need to insert, update and delete values, [Values] saves you from defining events. Package eventsrctest tests
@@ -47,6 +50,6 @@
 // provide other backends: boltstorage for a bbolt file, sqlstorage for PostgreSQL and SQLite, dynamostorage for Amazon
 // DynamoDB, and redissnapshots for snapshots in Redis. Implement [Storage] to add your own.
 //
-// Packages subscription, listener, persistent and feed read from a server, so they never see events in any other
+// Packages subscription, listener, persistent, feed and saga read from a server, so they never see events in any other
 // storage. [View.Follow] works with every storage, but follows only one key.
 package eventsrc

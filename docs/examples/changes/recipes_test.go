@@ -2,7 +2,6 @@ package changes_test
 
 import (
 	"context"
-	"errors"
 	"math"
 	"os"
 	"slices"
@@ -15,7 +14,7 @@ import (
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/eventsrc"
 	"github.com/goeventstore/eventstore/internal/testkit/formattest"
-	"github.com/goeventstore/eventstore/listener"
+	"github.com/goeventstore/eventstore/saga"
 	"github.com/goeventstore/eventstore/typed"
 )
 
@@ -239,43 +238,30 @@ func correctFee(ctx context.Context, fees *eventsrc.Stream[Credited]) error {
 	return err
 }
 
-func newInvoicing(client *eventstore.Client, checkpoints listener.Store, r release) (*listener.Listener, error) {
-	events := r.events
-	issueInvoice := creditTo(eventsrc.NewStream(eventsrc.On(client), "invoice", reactions))
-	if r.isFaulty {
-		issueInvoice = func(context.Context, typed.Event[payment]) error { return errors.New("a bug") }
-	}
-	invoicing, err := listener.New(client, listener.Config{
-		Name:   "invoicing",
-		Stream: eventstore.AllStreams,
-		Where:  eventstore.Category("order"),
-		From:   eventstore.End, // leave the past alone
-		Store:  checkpoints,
-	}, typed.Handler(events, issueInvoice))
-	return invoicing, err
-}
+// withInvoicing adds the step of a later release.
+func withInvoicing(rules []saga.Rule, orders saga.Category, invoices *eventsrc.Stream[Credited]) []saga.Rule {
+	type Paid = firstPaid
 
-func awaitFirstStart(ctx context.Context, l *listener.Listener, name string, checkpoints listener.Store) error {
-	if _, err := checkpoints.Load(ctx, name); err == nil {
-		return nil
-	}
-	return l.CatchUp(ctx)
+	rules = append(rules, saga.On(orders, invoices, func(c *saga.Step, e typed.Event[Paid]) {
+		c.Append(invoices, "house", []Credited{{Cents: e.Value.Cents / 10}})
+	}))
+	return rules
 }
 
 func TestAddAStepToASaga(t *testing.T) {
-	invoicing := release{events: first.events, pays: firstPaid{200}, hasInvoices: true}
+	added := release{events: first.events, pays: firstPaid{200}, hasInvoices: true}
 	inShop(t, first, func(t *testing.T, s *shop) {
-		last, err := s.client.LastEvent(t.Context(), eventstore.AllStreams, eventstore.Category("order"))
-		require.NoError(t, err)
-		s.deploy(invoicing, first)
+		s.deploy(added)
+		s.awaitSaga()
+		s.deploy(first)
 		require.Less(t, len(s.credits("invoice-house")), len(s.wantFees[1:]), "during the rollback")
-		s.deploy(invoicing)
-		s.requireAgreementForGood()
+
+		s.deploy(added)
+		s.awaitSaga()
 		require.Equal(t, s.wantFees[1:], s.credits("invoice-house"))
 
-		s.replay("invoicing", last.Checkpoint())
-		require.Positive(t, s.listeners[2].Status().Handled)
-		require.Equal(t, s.wantFees[1:], s.credits("invoice-house"))
+		s.requireAgreementForGood()
+		require.Equal(t, s.wantFees[1:], s.credits("invoice-house"), "a replay leaves the past alone too")
 	})
 }
 
@@ -289,7 +275,7 @@ func TestARestartBesideAStuckNewStep(t *testing.T) {
 		s.pay(s.replica)
 		old.stop()
 		time.Sleep(time.Minute)
-		require.Equal(t, "1@order-7", s.listeners[2].Status().Stuck)
+		require.Equal(t, "1@order-7", s.listeners[1].Status().Stuck)
 
 		s.stop()
 		stopped := time.Now()

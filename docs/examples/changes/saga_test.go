@@ -12,6 +12,7 @@ import (
 	"github.com/goeventstore/eventstore/eventsrc"
 	"github.com/goeventstore/eventstore/eventstoretest"
 	"github.com/goeventstore/eventstore/listener"
+	"github.com/goeventstore/eventstore/saga"
 	"github.com/goeventstore/eventstore/typed"
 )
 
@@ -56,28 +57,29 @@ func (s Sale) correct(c Corrected) []any {
 	return []any{AmountReplaced{Cents: c.Is}} // only changes the state, from which the confirmation takes the amount
 }
 
-func newSaleHandler(storage eventsrc.Storage) listener.Handler {
-	sales := eventsrc.NewView(eventsrc.NewStream(storage, "sale", saleEvents), eventsrc.ViewConfig[any, Sale]{Evolve: evolveSale})
+func newSaleSaga(ctx context.Context, client *eventstore.Client) (*saga.Saga, error) {
+	storage := eventsrc.On(client)
+	orders := eventsrc.NewStream(storage, "order", saleEvents)
+	sales := eventsrc.NewStream(storage, "sale", saleEvents).View(evolveSale)
 	fees := eventsrc.NewStream(storage, "fee", reactions)
-	return typed.Handler(saleEvents, func(ctx context.Context, e typed.Event[any]) (err error) {
-		once := eventsrc.Once(e.Event.ID.String())
-		decide := func(decision func(Sale) []any) {
-			_, err = sales.Update(ctx, e.StreamKey(), func(s Sale) ([]any, error) { return decision(s), nil }, once)
-		}
-		switch v := e.Value.(type) {
-		case firstPaid:
-			decide(func(Sale) []any { return []any{AmountTaken(v)} })
-		case Shipped:
-			decide(func(s Sale) []any { return []any{SaleConfirmed{s.Cents}} })
-		case Corrected:
-			decide(func(s Sale) []any { return s.correct(v) })
-		case SaleConfirmed:
-			_, err = fees.Save(ctx, "house", fees.Insert(Credited{v.Cents / 10}).With(once))
-		case SaleCorrected:
-			_, err = fees.Save(ctx, "house", fees.Insert(Credited{v.Is/10 - v.Was/10}).With(once))
-		}
-		return err
-	})
+
+	return saga.New(ctx, client, saga.Config{Name: "sales"},
+		saga.On(orders, sales, func(c *saga.Step, e typed.Event[firstPaid]) {
+			c.Update(sales, e.StreamKey(), func(Sale) []any { return []any{AmountTaken(e.Value)} })
+		}),
+		saga.On(orders, sales, func(c *saga.Step, e typed.Event[Shipped]) {
+			c.Update(sales, e.StreamKey(), func(s Sale) []any { return []any{SaleConfirmed{s.Cents}} })
+		}),
+		saga.On(orders, sales, func(c *saga.Step, e typed.Event[Corrected]) {
+			c.Update(sales, e.StreamKey(), func(s Sale) []any { return s.correct(e.Value) })
+		}),
+		saga.On(sales, fees, func(c *saga.Step, e typed.Event[SaleConfirmed]) {
+			c.Append(fees, "house", []Credited{{e.Value.Cents / 10}})
+		}),
+		saga.On(sales, fees, func(c *saga.Step, e typed.Event[SaleCorrected]) {
+			c.Append(fees, "house", []Credited{{e.Value.Is/10 - e.Value.Was/10}})
+		}),
+	)
 }
 
 func TestACorrectionPassesThroughTheStateOfASaga(t *testing.T) {
@@ -92,16 +94,18 @@ func TestACorrectionPassesThroughTheStateOfASaga(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				s := &shop{t: t, client: eventstoretest.Run(t, eventstoretest.InMemory()).Client(t)}
-				_, err := s.client.Append(t.Context(), "order-7", eventstore.NoStream, saleEvents.Encode(tt.causes...))
+				sales, err := newSaleSaga(t.Context(), s.client)
 				require.NoError(t, err)
-				cfg := listener.Config{Name: "sales", Stream: eventstore.AllStreams, Where: eventstore.Category("order").Or("sale")}
-				for range 2 { // it has no store, so the second run is a replay
-					saga, err := listener.New(s.client, cfg, newSaleHandler(eventsrc.On(s.client)))
-					require.NoError(t, err)
+				_, err = s.client.Append(t.Context(), "order-7", eventstore.NoStream, saleEvents.Encode(tt.causes...))
+				require.NoError(t, err)
+
+				for range 2 { // the second run is a replay
 					ctx, stop := context.WithCancel(t.Context())
 					time.AfterFunc(time.Minute, stop)
-					require.NoError(t, saga.Run(ctx))
+					require.NoError(t, sales.Run(ctx))
 					require.Equal(t, tt.fees, s.credits("fee-house"))
+
+					require.NoError(t, listener.StreamStore(s.client, "checkpoint-").Save(t.Context(), "sales", eventstore.Start))
 				}
 			})
 		})
