@@ -29,8 +29,8 @@
 // another writer appends first, Update calls the function again with the new state. Pass a [RequestID] to make the call
 // idempotent. [View.Delete] closes and deletes an aggregate.
 //
-// To update an aggregate in reaction to an event or at a deadline, or to cause an effect outside the event store, such as
-// a charge or an email, use [github.com/goeventstore/eventstore/saga]. A handler of your own uses [Once] and
+// To update an aggregate in reaction to an event or at a deadline, or to cause an effect outside the event store, such
+// as a charge or an email, use [github.com/goeventstore/eventstore/saga]. A handler of your own uses [Once] and
 // [Stream.Call] instead.
 //
 // [Transact] makes one atomic decision about several aggregates, such as a transfer between two accounts. If you only

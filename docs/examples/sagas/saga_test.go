@@ -1,5 +1,5 @@
-// Package sagas_test has the code of how-to/own-sagas.md, and checks what the manual says about replays and about an idle
-// saga. The other code of the pages about sagas is in saga/example_test.go, examples/orders and examples/checkout.
+// Package sagas_test has the code of how-to/own-sagas.md, and checks what the manual says about replays and about an
+// idle saga. The other code of the pages about sagas is in saga/example_test.go, examples/orders and examples/checkout.
 package sagas_test
 
 import (
@@ -68,12 +68,13 @@ func (s *shop) sendMail(context.Context, string) (any, error) {
 }
 
 func (s *shop) react(ctx context.Context, e typed.Event[any]) (err error) {
+	cause := e.Event.Stream + "/" + e.Event.ID.String()
 	switch e.Value.(type) {
 	case Paid:
 		confirm := func(o Order) ([]any, error) { return o.confirm(), nil }
-		_, err = s.orders.Update(ctx, e.StreamKey(), confirm, eventsrc.Once("confirm/"+e.Event.ID.String()))
+		_, err = s.orders.Update(ctx, e.StreamKey(), confirm, eventsrc.Once("confirm/"+cause))
 	case Confirmed:
-		_, err = s.mails.Call(ctx, e.StreamKey(), "mail/"+e.Event.ID.String(), s.sendMail)
+		_, err = s.mails.Call(ctx, e.StreamKey(), "mail/"+cause, s.sendMail)
 	}
 	return err
 }
@@ -84,7 +85,7 @@ func (s *shop) movedRules() []saga.Rule {
 	}
 
 	formerID := func(step string) saga.Option {
-		return saga.FormerID(func(cause *eventstore.Event) string { return step + "/" + cause.ID.String() })
+		return saga.FormerID(func(cause *eventstore.Event) string { return step + "/" + cause.Stream + "/" + cause.ID.String() })
 	}
 	rules := []saga.Rule{
 		saga.On(s.payments, s.orders, func(c *saga.Step, e typed.Event[Paid]) {
