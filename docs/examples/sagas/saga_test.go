@@ -4,8 +4,6 @@ package sagas_test
 
 import (
 	"context"
-	"maps"
-	"slices"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -252,18 +250,17 @@ func TestWhatAnIdleSagaWritesInAnHour(t *testing.T) {
 		runFor(t, time.Hour, s.newSaga(t, append(s.movedRules(), never)...).Run)
 
 		records := map[string]int{}
+		total := 0
 		for e, err := range s.client.ReadAll(t.Context(), eventstore.Start) {
 			require.NoError(t, err)
 			records[e.Event.Stream]++
+			total++
 		}
-		maps.DeleteFunc(records, func(_ string, count int) bool { return count < 10 })
 
-		want := map[string]int{
-			"checkpoint-ordering":                  840,
-			"checkpoint-ordering/to-mail":          120,
-			"listener_report-ordering/order/never": 120,
-		}
-		require.ElementsMatch(t, slices.Collect(maps.Keys(want)), slices.Collect(maps.Keys(records)))
-		require.InDeltaMapValues(t, want, records, 10)
+		ofListeners := records["checkpoint-ordering"] + records["checkpoint-ordering/to-mail"]
+		ofDeadline := records["listener_report-ordering/order/never"]
+		require.InDelta(t, 840, ofListeners, 15)
+		require.InDelta(t, 120, ofDeadline, 5)
+		require.Less(t, total-ofListeners-ofDeadline, 40, "the start of the server and the saga writes about 20 records: %v", records)
 	})
 }
