@@ -203,13 +203,15 @@ func TestACallEndsAtItsTimeoutAndBeforeTheLeaseCanMove(t *testing.T) {
 			ended <- time.Now()
 			return ctx.Err()
 		}
-		w.start(chargeWhenWon(hangs)).waitIdle()
+		r := w.start(chargeWhenWon(hangs)).waitIdle()
 
 		calledAt := time.Now()
 		w.add("lot-1", won{})
 		require.Equal(t, 5*time.Minute, (<-ended).Sub(calledAt))
 
-		time.Sleep(time.Minute)
+		time.Sleep(time.Second)
+		require.ErrorContains(t, r.Listeners()[0].Status().LastError, "no outcome after its timeout of 5m0s")
+
 		cutAt := time.Now()
 		w.srv.Pause()
 		const grace = 5 * time.Second // of eventsrc.Stream.Call

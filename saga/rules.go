@@ -2,6 +2,8 @@ package saga
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"slices"
 	"time"
 
@@ -35,7 +37,7 @@ func On[T any](from, to Category, list func(c *Step, e typed.Event[T])) Rule {
 
 // Call declares a call to another system for each event of type T in the category from. The outcome that f returns is
 // stored in the category to, under the stream key of the event, as by [eventsrc.Stream.Call]. The context of f ends
-// after timeout. f can run again after a crash, so pass idempotencyKey on to the other system.
+// after timeout, which is at least 1 ms. f can run again after a crash, so pass idempotencyKey on to the other system.
 //
 // Return a lasting refusal, such as a declined card, as an outcome, and an outage as an error. A call is retried until
 // it has an outcome, because one that has failed may have had its effect. To stop waiting for it, declare a [Deadline].
@@ -55,7 +57,12 @@ func Call[T, E any](
 		call := func(ctx context.Context, idempotencyKey string) (E, error) {
 			ctx, cancel := context.WithTimeout(ctx, timeout)
 			defer cancel()
-			return f(ctx, e, idempotencyKey)
+
+			outcome, err := f(ctx, e, idempotencyKey)
+			if err != nil && errors.Is(ctx.Err(), context.DeadlineExceeded) {
+				err = fmt.Errorf("the call has no outcome after its timeout of %v: %w", timeout, err)
+			}
+			return outcome, err
 		}
 
 		c.add(to, e.StreamKey(), opts, func(ctx context.Context, cmd *command) error {
@@ -74,8 +81,8 @@ func Call[T, E any](
 			return invalid("the target of a call is nil")
 		case f == nil:
 			return invalid("the function of a call to %q is nil", target.Name())
-		case timeout <= 0:
-			return invalid("the timeout of a call to %q must be positive, got %v", target.Name(), timeout)
+		case timeout < time.Millisecond:
+			return invalid("the timeout of a call to %q must be at least 1ms, got %v", target.Name(), timeout)
 		case slices.ContainsFunc(opts, func(o Option) bool { return o == nil }):
 			return invalid("an option of a call to %q is nil", target.Name())
 		}

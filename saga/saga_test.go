@@ -69,7 +69,7 @@ func TestNewRefusesMistakes(t *testing.T) {
 			"the function of a step is nil":              {On[won](r.lots, r.mails, nil)},
 			"the target of a call is nil":                {Call(r.lots, noStream, time.Second, call)},
 			`the function of a call to "mail" is nil`:    {Call[won](r.lots, r.mails, time.Second, nil)},
-			"must be positive, got 0s":                   {Call(r.lots, r.mails, 0, call)},
+			"must be at least 1ms, got 30ns":             {Call(r.lots, r.mails, 30, call)},
 			"an option of a call":                        {Call(r.lots, r.mails, time.Second, call, nil)},
 			`the view of the deadline "due" is nil`:      {Deadline(noView, "due", lot.due, lot.expire)},
 			`a function of the deadline "due" is nil`:    {Deadline(r.lots, "due", nil, lot.expire)},
