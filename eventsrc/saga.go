@@ -13,6 +13,8 @@ import (
 // sagaMark lets a Stream or a View be passed as a saga.Category.
 type sagaMark = sagalink.Mark
 
+var _, _ sagalink.Marked = Stream[any]{}.sagaMark, View[any, any]{}.sagaMark
+
 func init() {
 	sagalink.CategoryOf = func(marked sagalink.Marked) sagalink.Category {
 		of, isOurs := marked.(interface{ inside() sagalink.Category })

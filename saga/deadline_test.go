@@ -281,7 +281,7 @@ func TestASecondDecisionForTheSameTimeIsLogged(t *testing.T) {
 }
 
 func TestTwoDeadlinesWithTheSameTimeBothRun(t *testing.T) {
-	onTCP(t, func(t *testing.T, w *world) {
+	onTCP(t, func(_ *testing.T, w *world) {
 		w.setDue("1", 0)
 		w.finish(both(expiry, func(r *replica) []Rule { return []Rule{Deadline(r.lots, "other", lot.due, lot.expire)} }))
 		w.requireTypes("lot-1", "set expired expired")

@@ -156,7 +156,7 @@ func TestAStepThatHandsTheLeaseOverLetsASlowCallFinish(t *testing.T) {
 }
 
 func TestACallThatHangsKeepsNeitherTheStepsNorTheLeaseForGood(t *testing.T) {
-	onTCP(t, func(t *testing.T, w *world) {
+	onTCP(t, func(_ *testing.T, w *world) {
 		rules := both(mailWhen[bid], chargeWhenWon(takes(time.Hour, new(atomic.Int64))))
 		r := w.newReplica(events)
 		db := &database{Storage: eventsrc.On(r.client)}

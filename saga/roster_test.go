@@ -47,6 +47,12 @@ func TestWhatATakeoverDoesToTheRoster(t *testing.T) {
 			want:      steps{"a": runningAt(eventstore.AtPosition(held)), "b": runningAt(after(45))},
 			wantMoves: moves{"s": eventstore.AtPosition(held)},
 		},
+		"a held event that has overtaken others": {
+			before:    steps{"a": running, "b": running, "c": running},
+			stored:    progress{"s": {At: after(30), Held: []eventstore.Position{held}}},
+			want:      steps{"a": running, "b": running, "c": {Since: after(10), At: new(after(30))}},
+			wantMoves: moves{},
+		},
 		"a step that starts later": {
 			before:    steps{"a": running, "b": {Since: after(60)}},
 			stored:    progress{"s": {At: after(50)}},

@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/app/ordering"
 )
 
 // NewListener is listener.New for a listener of a saga. cfg is a listener.Config on $all without partitions. Package
@@ -68,7 +69,7 @@ type Listener interface {
 	LeaseError() error
 }
 
-// Progress says which events a listener has handled: all before At, except those in Held.
+// Progress says which events a listener has handled: all before At, except those in Held, which can also lie after At.
 type Progress struct {
 	At   eventstore.Checkpoint
 	Held []eventstore.Position // oldest first
@@ -76,8 +77,8 @@ type Progress struct {
 
 // Complete returns the checkpoint before which the listener has handled every event.
 func (p Progress) Complete() eventstore.Checkpoint {
-	if len(p.Held) > 0 {
-		return eventstore.AtPosition(p.Held[0])
+	if len(p.Held) > 0 { // with Config.Parallel, a held event can have overtaken one that is not handled yet
+		return ordering.Earlier(p.At, eventstore.AtPosition(p.Held[0]))
 	}
 	return p.At
 }
