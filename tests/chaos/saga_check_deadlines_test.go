@@ -146,6 +146,7 @@ func (h *sagaHistory) awaited(stream string, due time.Time) (commands []*expecte
 
 const (
 	longestDelay = 100 * time.Millisecond
+	longestPoll  = time.Second
 	// longestScan allows for the wait after a replica has died in its own scan.
 	longestScan = 16 * time.Second
 )
@@ -193,8 +194,8 @@ func (h *sagaHistory) endOfWait(stream string, due, start time.Time) (end time.T
 			return end, false
 		case c.effect != nil:
 			end = latestOf(end, c.doneBy)
-		default: // no event of the aggregate ends this wait, and the pauses between the attempts double
-			end = latestOf(end, c.doneBy.Add(c.doneBy.Sub(start)))
+		default: // no event of the aggregate ends this wait, so the deadline has to ask again
+			end = latestOf(end, c.doneBy.Add(longestPoll))
 		}
 	}
 
