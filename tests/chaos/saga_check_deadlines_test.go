@@ -187,6 +187,10 @@ func (h *sagaHistory) checkDelay(open *openDeadline) string {
 
 // endOfWait returns when a process that has tried since start must have noticed that the awaited commands are done.
 func (h *sagaHistory) endOfWait(stream string, due, start time.Time) (end time.Time, isKnown bool) {
+	if h.unsure[stream] { // rule 5 may let the deadline wait for a command that the oracle does not expect
+		return start, false
+	}
+
 	end = start
 	for _, c := range h.awaited(stream, due) {
 		switch {

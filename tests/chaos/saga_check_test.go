@@ -22,7 +22,9 @@ type sagaHistory struct {
 	outage     timeSpan // of the server, with the time to recover
 
 	commands []*expectedCommand // in the order of their causes
-	counts   sagaCounts
+	// unsure has the targets of commands with OncePerStream for which the log does not show which event has caused them.
+	unsure map[string]bool
+	counts sagaCounts
 }
 
 // sagaCounts shows that the runs have met the cases that the oracle checks.
@@ -116,6 +118,7 @@ func (c *expectedCommand) String() string { return c.command + " for " + c.cause
 // findProblem returns the first violation of a rule, or "".
 func (h *sagaHistory) findProblem() string {
 	h.commands = nil
+	h.unsure = make(map[string]bool)
 	h.counts = sagaCounts{}
 	for _, check := range []func() string{h.matchCommands, h.checkOrder, h.checkCalls, h.checkDelays, h.checkDeadlines} {
 		if problem := check(); problem != "" {
@@ -171,7 +174,6 @@ func (h *sagaHistory) matchCommands() string {
 func (h *sagaHistory) expect(rule *commandRule, effects map[string]*loggedFact) (commands []*expectedCommand) {
 	var mayHaveStarted, hasStarted bool
 	answered := make(map[string]bool) // by the stream of the cause
-	unsure := make(map[string]bool)   // streams whose first event may have had a decision without events
 
 	for _, e := range h.log {
 		isOfStep := e.eventType == "deployed" && rule.isIn(e.Release)
@@ -185,12 +187,14 @@ func (h *sagaHistory) expect(rule *commandRule, effects map[string]*loggedFact) 
 			c.effect = effects[c.String()]
 			hasStarted = hasStarted || c.effect != nil
 
-			isExcused := rule.isPerStream && unsure[e.stream] && c.effect == nil
+			isExcused := rule.isPerStream && h.unsure[c.stream] && c.effect == nil
 			if hasStarted && !isExcused {
 				commands = append(commands, c)
 			}
 			answered[e.stream] = hasStarted
-			unsure[e.stream] = !hasStarted
+			if rule.isPerStream && !hasStarted { // the event precedes the start, or has had a decision without events
+				h.unsure[c.stream] = true
+			}
 		}
 		mayHaveStarted = mayHaveStarted || isOfStep
 	}
