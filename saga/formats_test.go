@@ -166,12 +166,12 @@ func TestTheStoredFormOfAListOfDeadlines(t *testing.T) {
 		w.add("lot-7", set{})
 		time.Sleep(5 * time.Second)
 
-		start := `$saga-deadlines {"origin":946684800000,"build":"` + build + `","first":0,"at":"after P"`
+		start := `$saga-deadlines {"origin":946684800000,"build":"` + build + `","first":0,`
 		require.Equal(t, []string{
-			start + `,"scan":"start"}`,
-			start + `,"scan":"start"}`,
-			start + `,"times":{"7":946688400001}}`,
-			start + `,"times":{"7":0}}`,
+			start + `"open":0,"at":"after P","scan":"start"}`,
+			start + `"open":0,"at":"after P","scan":"start"}`,
+			start + `"open":1,"at":"after P","times":{"7":946688400001}}`,
+			start + `"open":0,"at":"after P","times":{"7":0}}`,
 		}, w.records(listOfExpiry))
 	})
 }
@@ -179,7 +179,7 @@ func TestTheStoredFormOfAListOfDeadlines(t *testing.T) {
 func TestAStoredListOfDeadlinesIsUsed(t *testing.T) {
 	onTCP(t, func(t *testing.T, w *world) {
 		w.addRecord("saga_steps-s", "$saga-steps", `{}`)
-		head := fmt.Sprintf(`{"origin":946684800000,"build":"of another program","first":1,"at":%q,"laterKey":1,`, w.endOfLog())
+		head := fmt.Sprintf(`{"origin":946684800000,"build":"of another program","first":1,"open":1000000000000,"at":%q,"laterKey":1,`, w.endOfLog())
 		w.addRecord(listOfExpiry, "$saga-deadlines", strings.Replace(head, `"first":1`, `"first":0`, 1)+`"times":{"obsolete":946688400001}}`)
 		w.addRecord(listOfExpiry, "$saga-deadlines", head+`"times":{"7":946688400001,"8":946688400001}}`)
 		w.addRecord(listOfExpiry, "$saga-deadlines", head+`"times":{"8":0}}`)

@@ -24,7 +24,7 @@ func firstInstantAfter(due time.Time) instant {
 
 func (i instant) add(d time.Duration) instant { return i + instant(d.Milliseconds()) }
 
-// alarm says when something is to be done for a key.
+// alarm is a time for a key.
 type alarm struct {
 	key string
 	at  instant

@@ -16,7 +16,7 @@ import (
 
 // list stores the times of a deadline in a stream, so that a start need not read the aggregates. It is only a cache.
 //
-//   - Each record has the times that have changed. When there are twice as many as open ones, the list is written anew.
+//   - Each record has the times that have changed. When a third of them are obsolete, the list is written anew.
 //   - The replica that wrote the last record writes the next. Another takes over if it has work, and the stream is quiet.
 //   - The times belong to one build. Another build starts with them, but its writer scans all aggregates.
 //   - The records say how far that scan is, so the next writer continues it. The other replicas take its times.
@@ -49,9 +49,12 @@ func loadList(ctx context.Context, d *deadline) (*list, error) {
 	l := &list{deadline: d, build: hash(build.ID(), d.dueName), wake: make(chan struct{}, 1)}
 	l.listStream = listStream{server: d.saga.server, name: sagalink.RecordPrefix + "deadlines-" + d.fullName}
 
-	if err := l.skipToFirst(ctx); err != nil {
+	open, err := l.skipToFirst(ctx)
+	if err != nil {
 		return nil, err
 	}
+
+	d.times.reset(open)
 	if _, err := l.read(ctx, func(r *listRecord) { d.times.merge(r.Times, r.At) }); err != nil {
 		return nil, err
 	}
@@ -205,7 +208,7 @@ func (l *list) interimHead() listHead {
 // writeComplete writes the changes of a complete timetable, or all its times if the list is another's or too long.
 func (l *list) writeComplete(ctx context.Context, at eventstore.Checkpoint) error {
 	times := &l.deadline.times
-	if open, _ := times.sizes(); l.isCurrent() && l.size() <= 2*open+minListSize {
+	if open, _ := times.sizes(); l.isCurrent() && l.size() <= open+open/2+minListSize {
 		return l.writeChanges(ctx, at, nil)
 	}
 
@@ -233,6 +236,7 @@ func (l *list) writeChanges(ctx context.Context, at eventstore.Checkpoint, scann
 func (l *list) write(ctx context.Context, head listHead, further func() []string) error {
 	times := &l.deadline.times
 	changed := times.takeChanges(head.At)
+	head.Open, _ = times.sizes()
 
 	err := l.append(ctx, append(further(), changed...), times.timesOf, l.interimHead(), head)
 	if err != nil {

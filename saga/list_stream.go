@@ -1,7 +1,10 @@
 package saga
 
 import (
+	"cmp"
 	"context"
+	"encoding/json/jsontext"
+	"encoding/json/v2"
 	"errors"
 	"log/slog"
 	"time"
@@ -13,7 +16,43 @@ import (
 // listRecord is an event in the stream of a list. It is a stored format.
 type listRecord struct {
 	listHead
-	Times map[string]instant `json:"times,omitempty"` // by key; 0 for a key that no longer has one
+	Times listTimes `json:"times,omitzero"`
+}
+
+// listTimes is stored as a JSON object with the time of each key, or 0 if it no longer has one. It is a slice, because to
+// fill a map for each record would take a third of a start.
+type listTimes []alarm
+
+func (times listTimes) IsZero() bool { return len(times) == 0 }
+
+func (times listTimes) MarshalJSONTo(enc *jsontext.Encoder) error {
+	byKey := make(map[string]instant, len(times)) // a key can be listed twice
+	for _, t := range times {
+		byKey[t.key] = t.at
+	}
+	return json.MarshalEncode(enc, byKey)
+}
+
+func (times *listTimes) UnmarshalJSONFrom(dec *jsontext.Decoder) error {
+	if start, err := dec.ReadToken(); err != nil || start.Kind() != '{' {
+		return cmp.Or(err, errBadRecord)
+	}
+
+	for dec.PeekKind() == '"' {
+		key, err := dec.ReadToken()
+		if err != nil {
+			return err
+		}
+
+		t := alarm{key: key.String()}
+		if err := json.UnmarshalDecode(dec, &t.at); err != nil {
+			return err
+		}
+		*times = append(*times, t)
+	}
+
+	_, err := dec.ReadToken()
+	return err
 }
 
 // listHead says what the records of a list cover, up to this one.
@@ -21,6 +60,8 @@ type listHead struct {
 	Origin int64  `json:"origin"` // identifies the log to which the checkpoints belong; see rosterStream
 	Build  string `json:"build"`
 	First  int64  `json:"first"` // the number of the first record that counts
+	// Open is about how many keys have a time. With it, a start need not grow its map again and again.
+	Open int `json:"open"`
 	// At says that the times are those after all events before it, or newer. It never moves back.
 	At eventstore.Checkpoint `json:"at"`
 	// Scan says that Build has only read the aggregates with an event before it. It is nil once it has read all.
@@ -32,7 +73,9 @@ const listType = sagalink.TypePrefix + "deadlines"
 const (
 	// keyBytesPerRecord keeps a record below the 1 MiB that a server accepts, even if JSON escapes each byte in six.
 	keyBytesPerRecord = 100 << 10
-	recordsPerPage    = 32
+	// bytesOfTime is what a time and its punctuation count for that limit.
+	bytesOfTime    = 4
+	recordsPerPage = 32
 
 	// The size of a list counts its times. Each record adds to it, so that empty ones are truncated too.
 	sizeOfRecord = 10
@@ -60,21 +103,26 @@ type listStream struct {
 func (s *listStream) next() int64 { return s.last + 1 }
 
 // skipToFirst lets the next read begin at the first record that counts. Earlier ones remain if the user may not truncate.
-func (s *listStream) skipToFirst(ctx context.Context) error {
+// It returns how many times to expect.
+func (s *listStream) skipToFirst(ctx context.Context) (open int, _ error) {
 	s.last = -1
 	e, err := s.server.LastEvent(ctx, s.name, fromLeader)
 	if isMissing(err) {
-		return nil
+		return 0, nil
 	}
 	if err != nil {
-		return err
+		return 0, err
 	}
 
-	if r, isValid := decodeListRecord(e.Original()); isValid {
-		s.last = r.First - 1
-		s.unbrokenSince = r.First
+	r, isValid := decodeListRecord(e.Original())
+	if !isValid {
+		return 0, nil
 	}
-	return nil
+
+	s.last = r.First - 1
+	s.unbrokenSince = r.First
+	records := int(e.Original().Number - s.last)
+	return max(0, min(r.Open, records*keyBytesPerRecord/bytesOfTime)), nil
 }
 
 func decodeListRecord(e *eventstore.Event) (r listRecord, isValid bool) {
@@ -163,7 +211,7 @@ func (s *listStream) void() {
 
 // append stores the times of keys in as many records as they need. The last has the head final.
 func (s *listStream) append(
-	ctx context.Context, keys []string, timesOf func([]string) map[string]instant, interim, final listHead,
+	ctx context.Context, keys []string, timesOf func([]string) listTimes, interim, final listHead,
 ) error {
 	for isLast := false; !isLast; {
 		count := keysOfRecord(keys)
@@ -192,7 +240,6 @@ func (s *listStream) append(
 
 // keysOfRecord returns how many of the first keys fit into a record.
 func keysOfRecord(keys []string) int {
-	const bytesOfTime = 4 // a time and its punctuation, in the measure in which each byte can grow to six
 	size := 0
 	for i, key := range keys {
 		if size += len(key) + bytesOfTime; size > keyBytesPerRecord && i > 0 {

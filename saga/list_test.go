@@ -243,6 +243,10 @@ func TestADamagedListLosesNoDeadline(t *testing.T) {
 		"without any record": func(w *world) error {
 			return w.client.TruncateBefore(w.t.Context(), listOfExpiry, int64(len(w.read(listOfExpiry))))
 		},
+		"with times that are no object": func(w *world) error {
+			w.addRecord(listOfExpiry, listType, `{"times":[1]}`)
+			return nil
+		},
 		"with a foreign event": func(w *world) error {
 			w.addUnknown(listOfExpiry)
 			return nil

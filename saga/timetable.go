@@ -56,12 +56,12 @@ type task struct {
 	isRetry bool
 }
 
-// reset empties the timetable.
-func (t *timetable) reset() {
+// reset empties the timetable, and makes room for a number of times.
+func (t *timetable) reset(room int) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 
-	t.times = make(map[string]instant)
+	t.times = make(map[string]instant, room)
 	t.looks = make(map[string]*look)
 	t.ready = nil
 	t.soon = nil
@@ -75,7 +75,8 @@ func (t *timetable) reset() {
 
 // set replaces the time of a key. t.mu must be locked.
 func (t *timetable) set(key string, at, now instant) {
-	was := t.times[key]
+	isSoon := at != never && at < t.windowEnd
+	hadAlarm := isSoon && t.times[key] == at
 	if at == never {
 		delete(t.times, key)
 	} else {
@@ -86,12 +87,11 @@ func (t *timetable) set(key string, at, now instant) {
 	switch {
 	case l != nil && l.isTaken: // endLook does the rest
 		l.isOutdated = true
-	case t.isDue(key, now):
+	case at != never && at <= now:
 		t.startLook(key, now)
 	default:
 		delete(t.looks, key)
-		hasAlarm := at == was && l == nil
-		if at != never && at < t.windowEnd && !hasAlarm {
+		if isSoon && (!hadAlarm || l != nil) {
 			t.setAlarm(key, at)
 		}
 	}

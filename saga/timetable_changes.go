@@ -21,14 +21,14 @@ func (t *timetable) setAfterEvent(key string, at instant, event eventstore.Check
 }
 
 // merge stores the times of a record of the list, which cover the events before a checkpoint. It keeps newer ones.
-func (t *timetable) merge(times map[string]instant, covered eventstore.Checkpoint) {
+func (t *timetable) merge(times listTimes, covered eventstore.Checkpoint) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 
 	now := now()
-	for key, at := range times {
-		if !ordering.After(t.changes[key], covered) {
-			t.set(key, at, now)
+	for _, stored := range times {
+		if event, isChanged := t.changes[stored.key]; !isChanged || !ordering.After(event, covered) {
+			t.set(stored.key, stored.at, now)
 		}
 	}
 }
@@ -111,13 +111,13 @@ func (t *timetable) keys() []string {
 }
 
 // timesOf returns the time of each key, which may be never.
-func (t *timetable) timesOf(keys []string) map[string]instant {
+func (t *timetable) timesOf(keys []string) listTimes {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 
-	times := make(map[string]instant, len(keys))
-	for _, key := range keys {
-		times[key] = t.times[key]
+	times := make(listTimes, len(keys))
+	for i, key := range keys {
+		times[i] = alarm{key, t.times[key]}
 	}
 	return times
 }

@@ -5,7 +5,10 @@ package sagas
 import (
 	"context"
 	"fmt"
+	"io"
 	"log/slog"
+	"os"
+	"os/exec"
 	"runtime"
 	"syscall"
 	"testing"
@@ -44,10 +47,11 @@ func ordersOn(client *eventstore.Client) *eventsrc.View[any, Order] {
 	})
 }
 
+var quiet = slog.New(slog.DiscardHandler)
+
 // connect starts an embedded server on loopback, and returns a client of it.
 func connect(b *testing.B) (_ *eventstore.Client, stop func()) {
 	b.Helper()
-	quiet := slog.New(slog.DiscardHandler)
 	srv, err := server.Start(server.Config{Logger: quiet})
 	require.NoError(b, err)
 	client, err := eventstore.Connect(b.Context(), srv.AdminURL(), eventstore.WithLogger(quiet))
@@ -56,6 +60,46 @@ func connect(b *testing.B) (_ *eventstore.Client, stop func()) {
 	return client, func() {
 		require.NoError(b, client.Close())
 		require.NoError(b, srv.Close())
+	}
+}
+
+// serverVariable makes the test binary run a server until its input is closed.
+const serverVariable = "SAGAS_BENCH_SERVER"
+
+func TestMain(m *testing.M) {
+	if os.Getenv(serverVariable) == "" {
+		os.Exit(m.Run())
+	}
+
+	srv, err := server.Start(server.Config{Logger: quiet})
+	if err != nil {
+		panic(err)
+	}
+	fmt.Println(srv.AdminURL())
+	_, _ = io.Copy(io.Discard, os.Stdin)
+}
+
+// connectToProcess is like connect, but the server runs in another process, so that its memory and time do not count.
+func connectToProcess(b *testing.B) (_ *eventstore.Client, stop func()) {
+	b.Helper()
+	cmd := exec.CommandContext(b.Context(), os.Args[0])
+	cmd.Env = append(os.Environ(), serverVariable+"=1")
+	input, err := cmd.StdinPipe()
+	require.NoError(b, err)
+	output, err := cmd.StdoutPipe()
+	require.NoError(b, err)
+	require.NoError(b, cmd.Start())
+
+	var url string
+	_, err = fmt.Fscanln(output, &url)
+	require.NoError(b, err)
+	client, err := eventstore.Connect(b.Context(), url, eventstore.WithLogger(quiet))
+	require.NoError(b, err)
+
+	return client, func() {
+		require.NoError(b, client.Close())
+		require.NoError(b, input.Close())
+		require.NoError(b, cmd.Wait())
 	}
 }
 
@@ -95,7 +139,7 @@ func waitUntil(b *testing.B, isDone func() bool) {
 	require.Eventually(b, isDone, 20*time.Minute, 2*time.Millisecond)
 }
 
-// cpuTime returns the time that this process has used, which includes that of the server.
+// cpuTime returns the time that this process has used.
 func cpuTime(b *testing.B) time.Duration {
 	b.Helper()
 	var usage syscall.Rusage
@@ -108,5 +152,5 @@ func liveHeap() uint64 {
 	runtime.GC()
 	var stats runtime.MemStats
 	runtime.ReadMemStats(&stats)
-	return stats.HeapInuse
+	return stats.HeapAlloc
 }

@@ -24,7 +24,7 @@ func expiry(b *testing.B, client *eventstore.Client) *saga.Saga {
 func BenchmarkOpenDeadlines(b *testing.B) {
 	for _, open := range []int{100_000, 1_000_000} {
 		b.Run(fmt.Sprint(open), func(b *testing.B) {
-			client, disconnect := connect(b)
+			client, disconnect := connectToProcess(b)
 			defer disconnect()
 			nextYear := time.Now().AddDate(1, 0, 0)
 			place(b, client, open, func(i int) Placed { return Placed{Due: nextYear.Add(time.Duration(i) * time.Second)} })

@@ -10,13 +10,14 @@
 // gives the same plan. The plan does not fix the order in which goroutines run. Therefore a seed that has failed
 // once may pass several times before it fails again.
 //
-// There are four kinds of plans:
+// There are five kinds of plans:
 //
 //   - plan (linearizable_test.go): several clients append and read while requests and replies are lost, delayed or
 //     repeated.
 //   - clusterPlan (cluster_test.go): the same, while nodes of a cluster are killed, paused and cut off.
 //   - groupPlan (group_plan_test.go): workers consume persistent subscriptions while connections break, and while
 //     groups are updated, deleted and created again.
+//   - sagaPlan (saga_plan_test.go): two replicas run a saga while they are killed, frozen and replaced by other releases.
 //   - Steps that the package rapid generates (model_test.go): one client changes and reads one stream. When a run
 //     fails, rapid looks for a shorter one that fails too.
 //
