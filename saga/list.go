@@ -21,7 +21,7 @@ import (
 //   - The times belong to one build. Another build starts with them, but its writer scans all aggregates.
 //   - The records say how far that scan is, so the next writer continues it. The other replicas take its times.
 //
-// Only the goroutine of run uses the fields without a type from package atomic.
+// Other goroutines than that of run may use only follower, isComplete and wakeUp.
 type list struct {
 	listStream
 	deadline *deadline

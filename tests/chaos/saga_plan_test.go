@@ -192,11 +192,11 @@ func (p *sagaPlan) addRollouts(r *rand.Rand) {
 	const interval = sagaFaultsEnd / count
 
 	p.rollouts = []sagaRollout{{release: firstRelease}}
-	for i := range time.Duration(count - 1) {
+	for i := range count - 1 {
 		previous := p.rollouts[i].release
 		next := sagaRollout{release: 1 + (previous+r.IntN(3))%4}
 		for replica := range next.at {
-			next.at[replica] = i*interval + interval/2 + upTo(r, interval)
+			next.at[replica] = time.Duration(i)*interval + interval/2 + upTo(r, interval)
 		}
 		p.rollouts = append(p.rollouts, next)
 	}
