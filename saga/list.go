@@ -120,6 +120,12 @@ func (l *list) sync(ctx context.Context) error {
 	if err != nil || ordering.Before(progress.At, l.head.At) || !l.isTurn(progress.At) {
 		return err
 	}
+
+	// After a restore, the follower takes a while to fail. Meanwhile, the times may come from events that are gone.
+	if _, err := l.follower.Reached(ctx); err != nil {
+		return err
+	}
+
 	if l.isComplete.Load() {
 		return l.writeComplete(bookkeeping.Mark(ctx), progress.At)
 	}

@@ -249,6 +249,12 @@ func keysOfRecord(keys []string) int {
 	return len(keys)
 }
 
+// discard appends a record without an origin, so that the next start checks all times with a scan.
+func (s *listStream) discard(ctx context.Context) error {
+	_, err := s.server.AppendOne(ctx, s.name, eventstore.Any, eventstore.JSONEvent(listType, listRecord{}))
+	return err
+}
+
 // truncate hides the records that no longer count. A failure only costs space.
 func (s *listStream) truncate(ctx context.Context, log *slog.Logger) {
 	err := s.server.TruncateBefore(ctx, s.name, s.head.First, fromLeader)
