@@ -7,6 +7,7 @@ import (
 	"github.com/goeventstore/eventstore/internal/app/sagalink"
 	"github.com/goeventstore/eventstore/listener/internal/lease"
 	"github.com/goeventstore/eventstore/listener/internal/problems"
+	"github.com/goeventstore/eventstore/listener/internal/runner"
 )
 
 // This file gives package saga its listeners.
@@ -15,10 +16,7 @@ func init() {
 	sagalink.NewListener = func(
 		c *eventstore.Client, cfg any, handler func(context.Context, eventstore.ResolvedEvent) error, role sagalink.Role,
 	) (sagalink.Listener, error) {
-		withRole := cfg.(Config)
-		withRole.role = &role
-
-		l, err := New(c, withRole, handler)
+		l, err := newListenerAs(c, cfg.(Config), runner.ForEvents(handler), directEvents(handler), role)
 		if err != nil {
 			return nil, err
 		}

@@ -7,8 +7,8 @@ import (
 	"github.com/goeventstore/eventstore/internal/app/ordering"
 )
 
-// NewListener is listener.New for a listener of a saga. cfg is a listener.Config on $all without partitions. Package
-// listener sets it.
+// NewListener is listener.New for a listener of a saga. cfg is a listener.Config on $all, with a Store and without
+// partitions. Package listener sets it.
 var NewListener func(
 	c *eventstore.Client, cfg any, handler func(context.Context, eventstore.ResolvedEvent) error, role Role,
 ) (Listener, error)
