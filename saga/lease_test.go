@@ -74,7 +74,7 @@ func TestAnIdleSagaWritesAsMuchAsOneListener(t *testing.T) {
 			time.Sleep(time.Minute)
 
 			writes, total := w.writesDuring(10 * time.Minute)
-			require.LessOrEqual(t, total, ofOne, writes)
+			require.LessOrEqual(t, total, ofOne+6, writes) // each timer can fire once more, depending on its phase
 		})
 	}
 }
