@@ -8,7 +8,7 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/app/engine"
-	"github.com/goeventstore/eventstore/internal/base/tombstone"
+	"github.com/goeventstore/eventstore/internal/app/tombstone"
 )
 
 // IsDeleted reports whether the aggregate was deleted, by [View.Delete] or with its whole stream. Ask it after

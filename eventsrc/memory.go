@@ -11,7 +11,7 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/app/engine"
-	"github.com/goeventstore/eventstore/internal/base/eventtime"
+	"github.com/goeventstore/eventstore/internal/app/eventtime"
 	"github.com/goeventstore/eventstore/internal/base/pause"
 )
 

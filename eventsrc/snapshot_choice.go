@@ -10,7 +10,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/goeventstore/eventstore/internal/app/engine"
-	"github.com/goeventstore/eventstore/internal/base/erasure"
+	"github.com/goeventstore/eventstore/internal/app/erasure"
 )
 
 // This file describes the snapshots and epochs of a stream to engine.Judge, and offers them in the order of its

@@ -6,8 +6,8 @@ import (
 	"reflect"
 	"strings"
 
+	"github.com/goeventstore/eventstore/internal/app/build"
 	"github.com/goeventstore/eventstore/internal/app/engine"
-	"github.com/goeventstore/eventstore/internal/base/build"
 	"github.com/goeventstore/eventstore/internal/base/jsonshape"
 	"github.com/goeventstore/eventstore/typed"
 )

@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/app/erasure"
 	"github.com/goeventstore/eventstore/internal/app/filters"
-	"github.com/goeventstore/eventstore/internal/base/erasure"
 	"github.com/goeventstore/eventstore/internal/client/transport"
 	"github.com/goeventstore/eventstore/messages"
 )

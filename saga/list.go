@@ -8,9 +8,9 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/app/bookkeeping"
+	"github.com/goeventstore/eventstore/internal/app/build"
 	"github.com/goeventstore/eventstore/internal/app/ordering"
 	"github.com/goeventstore/eventstore/internal/app/sagalink"
-	"github.com/goeventstore/eventstore/internal/base/build"
 	"github.com/goeventstore/eventstore/internal/base/throttle"
 )
 

@@ -12,9 +12,9 @@ import (
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/app/bookkeeping"
 	"github.com/goeventstore/eventstore/internal/app/checkpoints"
+	"github.com/goeventstore/eventstore/internal/app/redact"
 	"github.com/goeventstore/eventstore/internal/app/sagalink"
 	"github.com/goeventstore/eventstore/internal/base/pause"
-	"github.com/goeventstore/eventstore/internal/base/redact"
 	"github.com/goeventstore/eventstore/internal/base/throttle"
 )
 

@@ -17,7 +17,7 @@ import (
 // a later one overrides an earlier one that sets the same key:
 //
 //   - $causationId and $correlationId, as with [NewEvents.CausedBy], if the context comes from [WithCause] or was
-//     passed to a handler by [listener.New], [listener.NewTx] or a persistent subscription.
+//     passed to a handler by listener.New, listener.NewTx or a persistent subscription.
 //   - The values set by [WithMetadata].
 //   - The functions in add, such as the OpenTelemetry plugin's Inject method. They must return the same events in the
 //     same order, and may change only the metadata.

@@ -2,7 +2,7 @@ package typed
 
 import (
 	"github.com/goeventstore/eventstore"
-	"github.com/goeventstore/eventstore/internal/base/eventtime"
+	"github.com/goeventstore/eventstore/internal/app/eventtime"
 )
 
 func init() {

@@ -13,7 +13,7 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/eventstoretest"
-	"github.com/goeventstore/eventstore/internal/base/tombstone"
+	"github.com/goeventstore/eventstore/internal/app/tombstone"
 	"github.com/goeventstore/eventstore/typed"
 )
 

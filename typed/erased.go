@@ -4,8 +4,8 @@ import (
 	"context"
 	"errors"
 
-	"github.com/goeventstore/eventstore/internal/base/erasure"
-	"github.com/goeventstore/eventstore/listener"
+	"github.com/goeventstore/eventstore/internal/app/erasure"
+	"github.com/goeventstore/eventstore/internal/app/listenererr"
 )
 
 // ErrErased means that an event with personal data was not encoded, because it was derived from data that has been
@@ -43,7 +43,7 @@ type erasedError struct{ cause error }
 func (e erasedError) Error() string { return e.cause.Error() }
 
 // Unwrap includes ErrStoreUnavailable, so that a listener always retries its handler instead of counting a failure.
-func (e erasedError) Unwrap() []error { return []error{e.cause, listener.ErrStoreUnavailable} }
+func (e erasedError) Unwrap() []error { return []error{e.cause, listenererr.ErrStoreUnavailable} }
 
 // encryption supplies the encryption keys for one call of Encode. It looks up each person's key only once.
 type encryption struct {

@@ -4,7 +4,7 @@ import (
 	"context"
 	"sync"
 
-	"github.com/goeventstore/eventstore/internal/base/erasure"
+	"github.com/goeventstore/eventstore/internal/app/erasure"
 )
 
 // keyCall travels in the context of one call to a key store. It tells our stores what the key is needed

@@ -6,7 +6,7 @@ import (
 	"log/slog"
 	"time"
 
-	"github.com/goeventstore/eventstore/internal/base/erasure"
+	"github.com/goeventstore/eventstore/internal/app/erasure"
 )
 
 // keyring looks up encryption keys during one call that encodes or decodes events.

@@ -6,7 +6,7 @@ import (
 	"iter"
 	"strings"
 
-	"github.com/goeventstore/eventstore/internal/base/sqltx"
+	"github.com/goeventstore/eventstore/internal/app/sqltx"
 )
 
 // namesPerPage is the page size for listing stream names.

@@ -10,7 +10,7 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/eventsrc"
-	"github.com/goeventstore/eventstore/internal/base/tombstone"
+	"github.com/goeventstore/eventstore/internal/app/tombstone"
 	"github.com/goeventstore/eventstore/subscription"
 	"github.com/goeventstore/eventstore/typed"
 )

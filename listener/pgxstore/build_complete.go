@@ -10,9 +10,9 @@ import (
 	"time"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/app/sqlerr"
 	"github.com/goeventstore/eventstore/internal/base/oneline"
 	"github.com/goeventstore/eventstore/internal/base/pause"
-	"github.com/goeventstore/eventstore/internal/base/sqlerr"
 	"github.com/goeventstore/eventstore/listener"
 	"github.com/goeventstore/eventstore/listener/internal/errkind"
 	"github.com/goeventstore/eventstore/listener/internal/timing"

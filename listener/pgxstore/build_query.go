@@ -9,7 +9,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"github.com/goeventstore/eventstore/internal/base/sqlerr"
+	"github.com/goeventstore/eventstore/internal/app/sqlerr"
 )
 
 // This file sends a query together with its search path. A batch of pgx cannot do that, because it prepares its

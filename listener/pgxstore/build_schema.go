@@ -7,7 +7,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"github.com/goeventstore/eventstore/internal/base/sqlerr"
+	"github.com/goeventstore/eventstore/internal/app/sqlerr"
 	"github.com/goeventstore/eventstore/listener/internal/direct"
 	tables "github.com/goeventstore/eventstore/listener/internal/table"
 )

@@ -12,8 +12,8 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/goeventstore/eventstore/internal/app/sqlerr"
 	"github.com/goeventstore/eventstore/internal/base/pause"
-	"github.com/goeventstore/eventstore/internal/base/sqlerr"
 	"github.com/goeventstore/eventstore/internal/base/throttle"
 )
 

@@ -9,7 +9,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgtype"
 
-	"github.com/goeventstore/eventstore/internal/base/sqltx"
+	"github.com/goeventstore/eventstore/internal/app/sqltx"
 )
 
 // This file adapts the statements that a Tx leaves to pgx: those of Exec, Query, QueryRow and SendBatch. pgx has no

@@ -10,7 +10,7 @@ import (
 	"github.com/jackc/pgx/v5/pgtype"
 
 	"github.com/goeventstore/eventstore/internal/app/invoke"
-	"github.com/goeventstore/eventstore/internal/base/sqlerr"
+	"github.com/goeventstore/eventstore/internal/app/sqlerr"
 )
 
 // copyFrom implements Tx.CopyFrom. The connection must be idle.

@@ -7,7 +7,7 @@ import (
 	"fmt"
 
 	"github.com/goeventstore/eventstore"
-	"github.com/goeventstore/eventstore/internal/base/sqltx"
+	"github.com/goeventstore/eventstore/internal/app/sqltx"
 	"github.com/goeventstore/eventstore/listener/internal/table"
 )
 

@@ -22,7 +22,7 @@ import (
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/eventsrc"
 	"github.com/goeventstore/eventstore/eventstoretest"
-	"github.com/goeventstore/eventstore/internal/base/tombstone"
+	"github.com/goeventstore/eventstore/internal/app/tombstone"
 	"github.com/goeventstore/eventstore/internal/testkit/faultnet"
 	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 	"github.com/goeventstore/eventstore/server"

@@ -14,7 +14,7 @@ import (
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/atomicstore"
 	"github.com/goeventstore/eventstore/eventsrc"
-	"github.com/goeventstore/eventstore/internal/base/build"
+	"github.com/goeventstore/eventstore/internal/app/build"
 	"github.com/goeventstore/eventstore/typed"
 )
 

@@ -9,7 +9,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/goeventstore/eventstore/internal/base/sqltx"
+	"github.com/goeventstore/eventstore/internal/app/sqltx"
 )
 
 // guardedTable is a database in which DELETE deletes nothing, as under row-level security, and each query fails.

@@ -7,7 +7,7 @@ import (
 	"fmt"
 	"strings"
 
-	"github.com/goeventstore/eventstore/internal/base/erasure"
+	"github.com/goeventstore/eventstore/internal/app/erasure"
 	"github.com/goeventstore/eventstore/typed"
 )
 

@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"sync"
 
-	"github.com/goeventstore/eventstore/internal/base/erasure"
+	"github.com/goeventstore/eventstore/internal/app/erasure"
 	"github.com/goeventstore/eventstore/typed"
 )
 

@@ -7,7 +7,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/goeventstore/eventstore/internal/base/erasure"
+	"github.com/goeventstore/eventstore/internal/app/erasure"
 )
 
 func TestAStateLeavesTheCacheAtItsExpiry(t *testing.T) {

@@ -6,8 +6,8 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/goeventstore/eventstore"
-	"github.com/goeventstore/eventstore/internal/base/erasure"
-	"github.com/goeventstore/eventstore/internal/base/eventtime"
+	"github.com/goeventstore/eventstore/internal/app/erasure"
+	"github.com/goeventstore/eventstore/internal/app/eventtime"
 	"github.com/goeventstore/eventstore/typed"
 )
 

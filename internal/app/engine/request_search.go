@@ -7,9 +7,9 @@ import (
 	"slices"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/app/tombstone"
 	"github.com/goeventstore/eventstore/internal/base/parallel"
 	"github.com/goeventstore/eventstore/internal/base/pause"
-	"github.com/goeventstore/eventstore/internal/base/tombstone"
 )
 
 var errMayBeRepeat = errors.New("so Once cannot tell whether this call is a repeat: " +

@@ -9,7 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/goeventstore/eventstore"
-	"github.com/goeventstore/eventstore/internal/base/tombstone"
+	"github.com/goeventstore/eventstore/internal/app/tombstone"
 )
 
 func (r *replica) mustStore(t *testing.T, id string, count int) *Earlier {

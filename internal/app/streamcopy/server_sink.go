@@ -11,8 +11,8 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/app/engine"
+	"github.com/goeventstore/eventstore/internal/app/nameid"
 	"github.com/goeventstore/eventstore/internal/app/streamcopy/scope"
-	"github.com/goeventstore/eventstore/internal/base/nameid"
 	"github.com/goeventstore/eventstore/internal/base/pause"
 	"github.com/goeventstore/eventstore/internal/protocol/streammeta"
 )

@@ -9,8 +9,8 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/app/nameid"
 	"github.com/goeventstore/eventstore/internal/app/ordering"
-	"github.com/goeventstore/eventstore/internal/base/nameid"
 	"github.com/goeventstore/eventstore/listener/internal/eventinfo"
 )
 

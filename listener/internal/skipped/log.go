@@ -11,7 +11,7 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/app/checkpoints"
-	"github.com/goeventstore/eventstore/internal/base/nameid"
+	"github.com/goeventstore/eventstore/internal/app/nameid"
 	"github.com/goeventstore/eventstore/listener/internal/errkind"
 	"github.com/goeventstore/eventstore/listener/internal/eventinfo"
 	"github.com/goeventstore/eventstore/listener/internal/settings"

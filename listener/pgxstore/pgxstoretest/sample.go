@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/goeventstore/eventstore"
-	"github.com/goeventstore/eventstore/internal/base/eventtime"
+	"github.com/goeventstore/eventstore/internal/app/eventtime"
 	"github.com/goeventstore/eventstore/internal/base/jsonmember"
 	"github.com/goeventstore/eventstore/internal/base/lazy"
 	"github.com/goeventstore/eventstore/listener/internal/settings"

@@ -9,9 +9,9 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/goeventstore/eventstore/internal/app/sqlerr"
 	"github.com/goeventstore/eventstore/internal/base/lazy"
 	"github.com/goeventstore/eventstore/internal/base/nilerror"
-	"github.com/goeventstore/eventstore/internal/base/sqlerr"
 )
 
 // leftOut is appended to an error text in place of the part that was removed.

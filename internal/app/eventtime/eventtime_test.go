@@ -8,7 +8,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/goeventstore/eventstore/internal/base/eventtime"
+	"github.com/goeventstore/eventstore/internal/app/eventtime"
 )
 
 // These are metadata as the library and a server have stored them. The strings never change.

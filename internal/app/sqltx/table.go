@@ -7,7 +7,7 @@ import (
 	"strings"
 	"unicode/utf8"
 
-	"github.com/goeventstore/eventstore/internal/base/sqlerr"
+	"github.com/goeventstore/eventstore/internal/app/sqlerr"
 )
 
 // ErrNoTable means that no table has the given name.

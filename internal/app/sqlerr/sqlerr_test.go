@@ -7,7 +7,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/goeventstore/eventstore/internal/base/sqlerr"
+	"github.com/goeventstore/eventstore/internal/app/sqlerr"
 )
 
 type serverError struct{ Code, Message, Routine string }

@@ -6,7 +6,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/goeventstore/eventstore/internal/base/eventtime"
+	"github.com/goeventstore/eventstore/internal/app/eventtime"
 )
 
 func TestStampWritesTheTimeLastAndOnce(t *testing.T) {

@@ -15,8 +15,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/goeventstore/eventstore/internal/app/sqlerr"
 	"github.com/goeventstore/eventstore/internal/base/pause"
-	"github.com/goeventstore/eventstore/internal/base/sqlerr"
 )
 
 // DB is a database in which Do runs transactions.

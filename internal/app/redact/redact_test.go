@@ -11,7 +11,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/goeventstore/eventstore/internal/base/redact"
+	"github.com/goeventstore/eventstore/internal/app/redact"
 )
 
 // pgxError and pqError have the fields and messages of the errors of pgx and lib/pq.
