@@ -85,24 +85,3 @@ func hideUnknownHost(connString string, err error) error {
 	}
 	return err
 }
-
-// ParseHTTPSide returns the address and settings for a server's HTTP API. The argument text is a connection string or
-// the URL of the API, http(s)://[user:password@]host[:port].
-//
-// For tcp:// and tls:// the port is [DefaultHTTPPort], whereas cluster and gRPC connection strings already name the
-// HTTP port. HTTPS is used if the connection string or [WithTLS] enables TLS, unless the connection string has
-// gossip=http.
-//
-// It is exported for package admin and is not meant for applications.
-func ParseHTTPSide(text string, opts ...Option) (target.HTTPSide, error) {
-	tcp, _ := target.FromHTTP(text)
-	t, err := ParseTarget(tcp)
-	if err != nil {
-		return target.HTTPSide{}, err
-	}
-	o, err := configure(t, opts)
-	if err != nil {
-		return target.HTTPSide{}, err
-	}
-	return target.NewHTTPSide(text, target.Target(t), &o.Options)
-}

@@ -17,6 +17,7 @@ import (
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/chief/chiefpb"
 	"github.com/goeventstore/eventstore/internal/app/engine"
+	"github.com/goeventstore/eventstore/internal/app/private"
 )
 
 // command is a ProcessCommand request together with its parsed headers.
@@ -60,7 +61,7 @@ func (s *Service) processCommand(ctx context.Context, r *chiefpb.ProcessCommandR
 
 	ctx = withTraceHeaders(ctx, received)
 	var after entity
-	connection := s.client.Transport().Connection()
+	connection := private.Session(s.client).Connection()
 	_, err = s.engine.Do(ctx, engine.Request[struct{}]{
 		Stream: s.stream(r.GetEntityId()),
 		ID:     c.key,

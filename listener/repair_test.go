@@ -17,6 +17,7 @@ import (
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/eventstoretest"
 	"github.com/goeventstore/eventstore/internal/app/causation"
+	"github.com/goeventstore/eventstore/internal/app/private"
 	"github.com/goeventstore/eventstore/internal/base/pause"
 	"github.com/goeventstore/eventstore/internal/testkit/locked"
 	"github.com/goeventstore/eventstore/internal/testkit/testenv"
@@ -412,7 +413,7 @@ func TestARepairGivesTheHandlerTheEventsOfARun(t *testing.T) {
 		s.handle = func(ctx context.Context, _ *txData, e eventstore.ResolvedEvent) error {
 			cause, _ := causation.Of(ctx)
 			require.Equal(t, e.Event, cause.Event)
-			if s.client.Transport().Protocol().RecordPositions { // TCP
+			if private.Session(s.client).Protocol().RecordPositions { // TCP
 				e.Position = eventstore.Position{}
 			}
 			calls = append(calls, e.Clone())

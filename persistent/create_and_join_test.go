@@ -12,6 +12,7 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/eventstoretest"
+	"github.com/goeventstore/eventstore/internal/app/private"
 	"github.com/goeventstore/eventstore/messages"
 	"github.com/goeventstore/eventstore/persistent"
 )
@@ -119,7 +120,7 @@ func TestAUserWhoMayNotCreateGroupsJoinsOneThatExists(t *testing.T) {
 		sub, err := persistent.CreateAndJoin(ctx, w.client, cfg, persistent.DefaultSettings())
 		require.NoError(t, err)
 		require.Len(t, w.drain(sub), 1)
-		if w.client.Transport().GRPC() {
+		if private.Session(w.client).GRPC() {
 			_, err = persistent.CreateAndJoin(ctx, w.client, cfg, settingsWith(func(s *persistent.Settings) { s.MaxRetries = 1 }))
 			require.ErrorIs(t, err, persistent.ErrSettingsDiffer)
 		} else {

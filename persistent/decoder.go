@@ -7,6 +7,7 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/app/eventcopy"
+	"github.com/goeventstore/eventstore/internal/app/private"
 	"github.com/goeventstore/eventstore/internal/protocol/tcpext"
 	"github.com/goeventstore/eventstore/messages"
 	"github.com/goeventstore/eventstore/messages/pb"
@@ -23,7 +24,7 @@ type frameDecoder struct {
 
 	// Memory that is reused:
 	names       messages.Names
-	events      eventstore.EventDecoder
+	events      private.EventMemory
 	last        messages.PersistentEvent // the last decoded frame
 	cloner      eventcopy.Cloner         // copies events, whose bytes belong to the exchange
 	filteredIDs [slabSize]uuid.UUID      // for the messages that do not match Config.Where
@@ -69,7 +70,7 @@ func (d *frameDecoder) next(format frameFormat) (m Message, size int, err error)
 		return m, 0, fmt.Errorf("%w: a message without a record", eventstore.ErrProtocol)
 	}
 
-	m.ResolvedEvent = d.events.Lend(record)
+	m.ResolvedEvent = private.LendEvent(record, &d.events)
 	m.Retries = int(d.last.Retries)
 	if format.hasPositions {
 		m.All = format.isAll
@@ -84,7 +85,8 @@ func (d *frameDecoder) next(format frameFormat) (m Message, size int, err error)
 func (d *frameDecoder) release() {
 	clear(d.frames[:])
 	d.cloner = eventcopy.Cloner{}
-	eventcopy.Forget(&d.last.Event, &d.events)
+	d.last.Event = messages.ResolvedEvent{}
+	clear(d.events[:])
 }
 
 // dropReason converts a SubscriptionDropped frame to an error.

@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/app/private"
 	"github.com/goeventstore/eventstore/persistent"
 )
 
@@ -39,7 +40,7 @@ func TestAWindowGrowsOnlyIfTheStrategyIsKnown(t *testing.T) {
 		w.createWithBacklog(500)
 		sub := w.joinFromAfar(w.as("worker"))
 		w.runFor(sub, time.Minute, 2, succeed)
-		stats, isKnown := sub.Stats(), w.client.Transport().GRPC()
+		stats, isKnown := sub.Stats(), private.Session(w.client).GRPC()
 		require.EqualValues(t, 500, stats.Acked)
 		require.Zero(t, stats.Rejoins)
 		require.Equal(t, isKnown, stats.Resizes > 0)

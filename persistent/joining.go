@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/app/private"
 	"github.com/goeventstore/eventstore/internal/app/resubscribe"
 	"github.com/goeventstore/eventstore/internal/base/pause"
 	"github.com/goeventstore/eventstore/internal/client/transport"
@@ -78,7 +79,7 @@ func (s *Subscription) sendJoin(ctx context.Context) (*transport.Exchange, error
 		Bytes:  math.MaxInt, // the number of frames limits the bytes
 	}
 
-	return s.client.Transport(s.cfg.CallOptions...).Open(ctx, request, capacity)
+	return private.Session(s.client, s.cfg.CallOptions...).Open(ctx, request, capacity)
 }
 
 // receiveConfirmation receives the first reply of an exchange, which must be the confirmation.

@@ -10,6 +10,7 @@ import (
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/app/erasure"
 	"github.com/goeventstore/eventstore/internal/app/filters"
+	"github.com/goeventstore/eventstore/internal/app/private"
 	"github.com/goeventstore/eventstore/internal/client/transport"
 	"github.com/goeventstore/eventstore/messages"
 )
@@ -103,7 +104,7 @@ func (s *Subscription) handlePending(ctx context.Context, exchange *transport.Ex
 // ready, and any other is acked.
 func (s *Subscription) handleMessages(ctx context.Context, exchange *transport.Exchange) error {
 	format := frameFormat{
-		hasPositions: s.client.Transport().Protocol().GroupPositions,
+		hasPositions: private.Session(s.client).Protocol().GroupPositions,
 		isAll:        s.isAll(),
 	}
 	held := exchange.Held()

@@ -8,6 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/app/private"
 	"github.com/goeventstore/eventstore/persistent"
 )
 
@@ -50,7 +51,7 @@ func TestAnUpdateThatChangesNothingKeepsReplayedMessages(t *testing.T) {
 		for _, from := range []eventstore.Checkpoint{eventstore.Start, eventstore.End, eventstore.At(0)} {
 			require.NoError(t, w.update(stream, settingsWith(func(s *persistent.Settings) { s.From = from })))
 		}
-		if w.client.Transport().GRPC() {
+		if private.Session(w.client).GRPC() {
 			require.NoError(t, w.update(stream, persistent.DefaultSettings(), w.as("operator", "$ops")))
 		}
 

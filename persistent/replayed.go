@@ -9,6 +9,7 @@ import (
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/app/bookkeeping"
 	"github.com/goeventstore/eventstore/internal/app/groupconfig"
+	"github.com/goeventstore/eventstore/internal/app/private"
 	"github.com/goeventstore/eventstore/internal/client/transport"
 )
 
@@ -55,7 +56,7 @@ func (t target) readReplayRisk(ctx context.Context) (replayRisk, error) {
 	if g == nil {
 		return replayRisk{}, unlessUnreadable(err)
 	}
-	if g.Unfinished == 0 && t.client.Transport().Protocol().GroupInfo {
+	if g.Unfinished == 0 && private.Session(t.client).Protocol().GroupInfo {
 		return replayRisk{}, nil
 	}
 

@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/app/private"
 	"github.com/goeventstore/eventstore/persistent"
 )
 
@@ -62,7 +63,7 @@ func TestAWorkerWithoutPermissionsLearnsTheRetriesOnlyOverGRPC(t *testing.T) {
 		w.createWithOneEvent(func(s *persistent.Settings) { s.MaxRetries = 2 })
 		require.Len(t, w.fail(persistent.Config{CallOptions: []eventstore.CallOption{w.as("worker")}}, errors.New("broken"), nil), 2)
 		want := "Reached retry count of 2"
-		if w.client.Transport().GRPC() {
+		if private.Session(w.client).GRPC() {
 			want = parkedByWorker + "broken"
 		}
 		require.Equal(t, []string{want}, w.parkedReasons(stream))

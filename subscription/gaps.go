@@ -6,6 +6,7 @@ import (
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/app/history"
 	"github.com/goeventstore/eventstore/internal/app/ordering"
+	"github.com/goeventstore/eventstore/internal/app/private"
 )
 
 // The events of a stream have consecutive numbers, so a jump shows that the server has removed some. Every move of the
@@ -36,7 +37,7 @@ func (s *Subscription) gapBefore(next int64) *history.Gap {
 // gapBeforeQueue returns the events that are missing before the first one in the queue, or nil.
 func (s *Subscription) gapBeforeQueue() *history.Gap {
 	e := s.queue.first()
-	lacksOthers := s.pages.shared != nil && s.queue.isBegun // see subopts.SharedPages
+	lacksOthers := s.pages.shared != nil && s.queue.isBegun // see subscribe.Options.SharedPages
 	if e.All || lacksOthers || isTombstone(e.Original()) {
 		return nil
 	}
@@ -44,7 +45,7 @@ func (s *Subscription) gapBeforeQueue() *history.Gap {
 	// The first event of a stream that only looked new can have any number.
 	gap := s.gapBefore(e.Original().Number)
 	lookedNew := gap != nil && gap.First == 0 && s.notices.noStream
-	if lookedNew && s.client.Transport().MayHideSoftDeletes() {
+	if lookedNew && private.Session(s.client).MayHideSoftDeletes() {
 		return nil
 	}
 	return gap

@@ -20,7 +20,7 @@ import (
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/eventstoretest"
 	"github.com/goeventstore/eventstore/internal/app/history"
-	"github.com/goeventstore/eventstore/internal/app/subopts"
+	"github.com/goeventstore/eventstore/internal/app/subscribe"
 	"github.com/goeventstore/eventstore/internal/testkit/faultnet"
 	"github.com/goeventstore/eventstore/internal/testkit/restore"
 	"github.com/goeventstore/eventstore/messages"
@@ -376,8 +376,8 @@ func TestCloseEndsTheBackoffAfterADrop(t *testing.T) {
 // openStrict opens a subscription as a listener does.
 func openStrict(t *testing.T, c *eventstore.Client, stream string) *subscription.Subscription {
 	t.Helper()
-	strict := []eventstore.CallOption{subopts.Verifier(new(history.Verifier))}
-	s, err := subscription.Open(t.Context(), c, subscription.Config{Stream: stream, CallOptions: strict})
+	strict := subscribe.Options{Verifier: new(history.Verifier)}
+	s, err := subscribe.Open(t.Context(), c, subscription.Config{Stream: stream}, strict)
 	require.NoError(t, err)
 	return s
 }

@@ -8,6 +8,7 @@ import (
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/app/history"
 	"github.com/goeventstore/eventstore/internal/app/ordering"
+	"github.com/goeventstore/eventstore/internal/app/private"
 	"github.com/goeventstore/eventstore/internal/base/pause"
 	"github.com/goeventstore/eventstore/internal/client/fingerprint"
 )
@@ -61,7 +62,7 @@ func (s *Subscription) isLeaderMissingFingerprint() bool {
 }
 
 func (s *Subscription) needsLeader() bool {
-	return s.client.Transport(s.cfg.CallOptions...).NeedsLeader()
+	return private.Session(s.client, s.cfg.CallOptions...).NeedsLeader()
 }
 
 // awaitFingerprint pauses and then checks the fingerprint again. It fails once the leader has lacked the fingerprint

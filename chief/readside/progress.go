@@ -9,6 +9,7 @@ import (
 	stores "github.com/goeventstore/eventstore/internal/app/checkpoints"
 	"github.com/goeventstore/eventstore/internal/app/history"
 	"github.com/goeventstore/eventstore/internal/app/ordering"
+	"github.com/goeventstore/eventstore/internal/app/private"
 	"github.com/goeventstore/eventstore/listener"
 	"github.com/goeventstore/eventstore/subscription"
 )
@@ -21,7 +22,7 @@ import (
 // resumes from the checkpoint.
 
 // connectionOf returns a number that changes when the client loses its connection.
-func connectionOf(c *eventstore.Client) int64 { return c.Transport().Connection() }
+func connectionOf(c *eventstore.Client) int64 { return private.Session(c).Connection() }
 
 func (w *worker) hasReconnected() bool { return connectionOf(w.client) != w.lease.connection }
 

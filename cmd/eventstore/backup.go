@@ -13,7 +13,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/app/private"
 	"github.com/goeventstore/eventstore/internal/base/newfile"
 )
 
@@ -58,7 +58,7 @@ func (b *backup) download(ctx context.Context, std stdio, to io.Writer) (size in
 	if err != nil {
 		return 0, err
 	}
-	side, err := eventstore.ParseHTTPSide(text, opts...)
+	side, err := private.ParseHTTPSide(text, opts...)
 	if err != nil {
 		return 0, err
 	}

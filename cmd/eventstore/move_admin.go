@@ -5,12 +5,13 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/admin"
+	"github.com/goeventstore/eventstore/internal/app/private"
 )
 
 // adminIfKnown returns an HTTP client for the target of a copy, which the copy uses to check whether projections are
 // running there. It returns nil if the HTTP address would have to be guessed.
 func (r *remote) adminIfKnown(ctx context.Context, std stdio, c *eventstore.Client) *admin.Admin {
-	if r.httpURL == "" && !c.Transport().GRPC() {
+	if r.httpURL == "" && !private.Session(c).GRPC() {
 		return nil
 	}
 	text, opts, err := r.httpTarget(ctx, std)

@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	es "github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/app/private"
 	"github.com/goeventstore/eventstore/internal/protocol/rpc"
 	"github.com/goeventstore/eventstore/internal/protocol/rpc/rpcpb"
 )
@@ -110,7 +111,7 @@ func TestALongSearchKeepsItsCall(t *testing.T) {
 				}
 				return nil
 			}}), scriptedTarget)
-			pages := c.Pager(es.AllStreams, 0, es.StreamPrefix("a"))
+			pages := private.NewPager(c, es.AllStreams, 0, es.StreamPrefix("a"))
 			defer pages.Close()
 			var got []es.ResolvedEvent
 			for page := (es.Page{}); !page.End; got = append(got, page.Events...) {

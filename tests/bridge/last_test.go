@@ -15,6 +15,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	es "github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/app/private"
 	"github.com/goeventstore/eventstore/internal/protocol/rpc"
 	"github.com/goeventstore/eventstore/internal/protocol/rpc/rpcpb"
 	"github.com/goeventstore/eventstore/internal/testkit/grpcproxy"
@@ -43,7 +44,7 @@ func TestOnlyReadsThatReturnTheLastNumberAskForIt(t *testing.T) {
 			require.ErrorIs(t, err, es.ErrStreamNotFound)
 			require.Equal(t, last, page.Last)
 
-			pager := c.Pager(stream, 0)
+			pager := private.NewPager(c, stream, 0)
 			page, err = pager.Read(t.Context(), es.Start)
 			pager.Close()
 			require.ErrorIs(t, err, es.ErrStreamNotFound)

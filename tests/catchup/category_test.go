@@ -8,6 +8,7 @@ import (
 
 	es "github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/eventstoretest"
+	"github.com/goeventstore/eventstore/internal/app/private"
 	"github.com/goeventstore/eventstore/server"
 	"github.com/goeventstore/eventstore/subscription"
 )
@@ -85,7 +86,7 @@ func TestOrRejectsWhatIsNoCategory(t *testing.T) {
 	for _, invalid := range []es.Filter{
 		es.Category("a").Or("b", ""), es.Category("a").Or("b-c", "d"), es.Category("$a").Or("b"), es.StreamPrefix("a-").Or("b"), es.Filter{}.Or("b"),
 	} {
-		_, err := invalid.Message()
+		_, err := private.FilterMessage(invalid)
 		require.ErrorIs(t, err, es.ErrArgument)
 	}
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	es "github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/app/private"
 	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 	"github.com/goeventstore/eventstore/persistent"
 	"github.com/goeventstore/eventstore/server"
@@ -124,7 +125,7 @@ func TestAnIndexThatTheServerDoesNotHaveIsAnError(t *testing.T) {
 		})
 	}
 	mixed := es.StreamPrefix("a", "$idx-all")
-	_, err := mixed.Message()
+	_, err := private.FilterMessage(mixed)
 	require.ErrorIs(t, err, es.ErrArgument)
 }
 
@@ -161,7 +162,7 @@ func TestACategoryHasTheSameEventsOnEveryServer(t *testing.T) {
 	}
 	for _, name := range []string{"", "account-", "$ce"} {
 		invalid := es.Category(name)
-		_, err := invalid.Message()
+		_, err := private.FilterMessage(invalid)
 		require.ErrorIs(t, err, es.ErrArgument, name)
 	}
 }

@@ -16,6 +16,7 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/eventstoretest"
+	"github.com/goeventstore/eventstore/internal/app/private"
 	"github.com/goeventstore/eventstore/internal/client/transport"
 	"github.com/goeventstore/eventstore/messages"
 	"github.com/goeventstore/eventstore/messages/pb"
@@ -141,7 +142,7 @@ func (h *clusterHistory) watchIdleClient(t *testing.T, s embeddedTarget) (stop f
 	running.Go(func() {
 		subscribe := messages.Of(messages.SubscribeToStream, &pb.SubscribeToStream{EventStreamId: new("nobody's"), ResolveLinkTos: new(bool)})
 		for ctx.Err() == nil {
-			x, err := c.Transport().Open(ctx, subscribe, transport.Window{Frames: 10, Bytes: 1000})
+			x, err := private.Session(c).Open(ctx, subscribe, transport.Window{Frames: 10, Bytes: 1000})
 			for err == nil {
 				_, err = x.Recv(ctx)
 			}

@@ -12,6 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/app/private"
 	"github.com/goeventstore/eventstore/internal/client/transport"
 	"github.com/goeventstore/eventstore/internal/testkit/memnet"
 	"github.com/goeventstore/eventstore/messages"
@@ -390,7 +391,7 @@ func TestEverythingFailsOnceClosed(t *testing.T) {
 	require.ErrorIs(t, err, eventstore.ErrClosed)
 	require.False(t, eventstore.MaybeApplied(err))
 	require.ErrorIs(t, c.Ping(t.Context()), eventstore.ErrClosed)
-	_, err = c.Transport().Open(t.Context(), messages.Raw(messages.SubscribeToStream, nil), transport.Window{Frames: 1, Bytes: 1})
+	_, err = private.Session(c).Open(t.Context(), messages.Raw(messages.SubscribeToStream, nil), transport.Window{Frames: 1, Bytes: 1})
 	require.ErrorIs(t, err, eventstore.ErrClosed)
 	require.NoError(t, c.Shutdown(t.Context()))
 }

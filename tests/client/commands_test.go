@@ -8,6 +8,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/app/private"
 	"github.com/goeventstore/eventstore/internal/client/transport"
 	"github.com/goeventstore/eventstore/internal/testkit/scripted"
 	"github.com/goeventstore/eventstore/messages"
@@ -76,7 +77,7 @@ func TestEveryCommand(t *testing.T) {
 				request := messages.Raw(command, []byte("body"))
 				switch want {
 				case exchange:
-					x, err := c.Transport().Open(t.Context(), request, transport.Window{Frames: 1, Bytes: 100})
+					x, err := private.Session(c).Open(t.Context(), request, transport.Window{Frames: 1, Bytes: 100})
 					require.NoError(t, err)
 					reply, err := x.Recv(t.Context())
 					require.NoError(t, err)

@@ -14,6 +14,7 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/eventstoretest"
+	"github.com/goeventstore/eventstore/internal/app/private"
 	"github.com/goeventstore/eventstore/internal/testkit/scripted"
 )
 
@@ -36,7 +37,7 @@ func TestARejectedCallNamesTheErrorOfTheCredentialsFunction(t *testing.T) {
 
 		_, appendErr := c.Append(t.Context(), "s", eventstore.Any, numbered(1))
 		_, readErr := c.LastEvent(t.Context(), "s")
-		_, openErr := c.Transport().Open(t.Context(), subscribe, window)
+		_, openErr := private.Session(c).Open(t.Context(), subscribe, window)
 
 		for _, err := range []error{appendErr, readErr, openErr} {
 			require.ErrorIs(t, err, eventstore.ErrNotAuthenticated)

@@ -13,6 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/app/private"
 	"github.com/goeventstore/eventstore/internal/testkit/memnet"
 	"github.com/goeventstore/eventstore/internal/testkit/scripted"
 	"github.com/goeventstore/eventstore/messages"
@@ -187,7 +188,7 @@ func TestAPanicOfTheCredentialsFunctionBecomesAnError(t *testing.T) {
 		panics.Store(true)
 		begun := time.Now()
 		_, appendErr := c.AppendAsync(t.Context(), "s", eventstore.Any, numbered(1)).Wait(t.Context())
-		_, openErr := c.Transport().Open(t.Context(), subscribe, window)
+		_, openErr := private.Session(c).Open(t.Context(), subscribe, window)
 		for _, err := range []error{c.Ping(t.Context()), appendErr, openErr} {
 			requirePanic(t, err)
 			require.ErrorIs(t, err, eventstore.ErrNotAuthenticated)
@@ -296,7 +297,7 @@ func TestCredentialsThatNewerServersCannotRead(t *testing.T) {
 				_, appendErr := c.Append(t.Context(), "s", eventstore.Any, numbered(1), as)
 				_, asyncErr := c.AppendAsync(t.Context(), "s", eventstore.Any, numbered(1), as).Wait(t.Context())
 				_, readErr := c.ReadEvent(t.Context(), "s", eventstore.Start, as)
-				_, openErr := c.Transport(as).Open(t.Context(), subscribe, window)
+				_, openErr := private.Session(c, as).Open(t.Context(), subscribe, window)
 				for _, err := range []error{appendErr, asyncErr, readErr, openErr, c.Authenticate(t.Context(), as)} {
 					require.ErrorIs(t, err, eventstore.ErrArgument)
 					require.ErrorContains(t, err, tt.says)
@@ -363,7 +364,7 @@ func TestTheLastMessageOfTheServerIsInTheError(t *testing.T) {
 	play(t, closes, func(t *testing.T, c *eventstore.Client) {
 		for _, call := range []func(ctx context.Context) error{
 			c.Ping,
-			func(ctx context.Context) error { _, err := c.Transport().Open(ctx, subscribe, window); return err },
+			func(ctx context.Context) error { _, err := private.Session(c).Open(ctx, subscribe, window); return err },
 		} {
 			ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
 			err := call(ctx)

@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/app/private"
 	"github.com/goeventstore/eventstore/internal/client/transport"
 	"github.com/goeventstore/eventstore/internal/testkit/scripted"
 	"github.com/goeventstore/eventstore/messages"
@@ -44,7 +45,7 @@ func TestAnExchangeDeliversInOrderAndThenTheCause(t *testing.T) {
 			scripted.Drain(p)
 		}
 	}, func(t *testing.T, c *eventstore.Client) {
-		x, err := c.Transport().Open(t.Context(), subscribe, window)
+		x, err := private.Session(c).Open(t.Context(), subscribe, window)
 		require.NoError(t, err)
 		require.Equal(t, scripted.Addr, x.Addr())
 		synctest.Wait()
@@ -74,7 +75,7 @@ func TestRecvManyTakesWhatIsThere(t *testing.T) {
 		push(p, id, 10, 11)
 		time.Sleep(time.Second)
 	}, func(t *testing.T, c *eventstore.Client) {
-		x, err := c.Transport().Open(t.Context(), subscribe, window)
+		x, err := private.Session(c).Open(t.Context(), subscribe, window)
 		require.NoError(t, err)
 		synctest.Wait()
 		recv(t, x, 0, 1)
@@ -117,7 +118,7 @@ func TestAnExchangeThatIsNotReadOverflows(t *testing.T) {
 					return true
 				})
 			}, func(t *testing.T, c *eventstore.Client) {
-				x, err := c.Transport().Open(t.Context(), subscribe, window)
+				x, err := private.Session(c).Open(t.Context(), subscribe, window)
 				require.NoError(t, err)
 				synctest.Wait()
 				require.ErrorIs(t, x.Err(), eventstore.ErrOverflow)
@@ -142,7 +143,7 @@ func TestAFrameOverTheWindowIsHeldAlone(t *testing.T) {
 		}
 		scripted.Drain(p)
 	}, func(t *testing.T, c *eventstore.Client) {
-		x, err := c.Transport().Open(t.Context(), subscribe, transport.Window{Frames: 10, Bytes: 10})
+		x, err := private.Session(c).Open(t.Context(), subscribe, transport.Window{Frames: 10, Bytes: 10})
 		require.NoError(t, err)
 		for i := 1; i <= 3; i++ {
 			r, err := x.Recv(t.Context())
@@ -169,7 +170,7 @@ func TestOpenFollowsNotHandledAndLosses(t *testing.T) {
 			scripted.Drain(p)
 		}
 	}, func(t *testing.T, c *eventstore.Client) {
-		x, err := c.Transport().Open(t.Context(), subscribe, window)
+		x, err := private.Session(c).Open(t.Context(), subscribe, window)
 		require.NoError(t, err)
 		recv(t, x, 0, 1)
 	})
@@ -183,10 +184,10 @@ func TestOpenDoesNotRepeatUnsafeRequests(t *testing.T) {
 		}
 		p.Next()
 	}, func(t *testing.T, c *eventstore.Client) {
-		_, err := c.Transport().Open(t.Context(), messages.Raw(messages.CreatePersistentSubscription, nil), window)
+		_, err := private.Session(c).Open(t.Context(), messages.Raw(messages.CreatePersistentSubscription, nil), window)
 		require.ErrorIs(t, err, eventstore.ErrConnectionLost)
 		require.True(t, eventstore.MaybeApplied(err))
-		_, err = c.Transport().Open(t.Context(), subscribe, transport.Window{})
+		_, err = private.Session(c).Open(t.Context(), subscribe, transport.Window{})
 		require.ErrorIs(t, err, eventstore.ErrArgument)
 	})
 }
@@ -202,7 +203,7 @@ func TestFirstRecvReturnsARejection(t *testing.T) {
 				p.Send(a.command, p.Want(messages.SubscribeToStream).ID, "no")
 				scripted.Drain(p)
 			}, func(t *testing.T, c *eventstore.Client) {
-				x, err := c.Transport().Open(t.Context(), subscribe, window)
+				x, err := private.Session(c).Open(t.Context(), subscribe, window)
 				require.NoError(t, err)
 				_, err = x.Recv(t.Context())
 				if a.is != nil {
@@ -225,7 +226,7 @@ func TestExchangeContinuesWhenTheContextOfRecvEnds(t *testing.T) {
 		push(p, id, 1, 2)
 		scripted.Drain(p)
 	}, func(t *testing.T, c *eventstore.Client) {
-		x, err := c.Transport().Open(t.Context(), subscribe, window)
+		x, err := private.Session(c).Open(t.Context(), subscribe, window)
 		require.NoError(t, err)
 		recv(t, x, 0, 1)
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)

@@ -18,6 +18,7 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/cluster"
+	"github.com/goeventstore/eventstore/internal/app/private"
 	"github.com/goeventstore/eventstore/internal/testkit/faultnet"
 	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 	"github.com/goeventstore/eventstore/messages"
@@ -493,7 +494,7 @@ func TestNewConnectionEndsThePauseOfACall(t *testing.T) {
 		})
 		var opening sync.WaitGroup
 		opening.Go(func() {
-			_, err := c.Transport().Open(t.Context(), messages.Raw(messages.ConnectToPersistentSubscription, nil), window)
+			_, err := private.Session(c).Open(t.Context(), messages.Raw(messages.ConnectToPersistentSubscription, nil), window)
 			if err != nil {
 				t.Error(err)
 			}
@@ -520,7 +521,7 @@ func TestCloseEndsThePauseOfACall(t *testing.T) {
 		p.set(func(n map[string]*playedNode) { n["n1"].state = "Unknown" })
 		begun := time.Now()
 		time.AfterFunc(time.Second, func() { _ = c.Close() })
-		_, err := c.Transport().Open(t.Context(), messages.Raw(messages.ConnectToPersistentSubscription, nil), window)
+		_, err := private.Session(c).Open(t.Context(), messages.Raw(messages.ConnectToPersistentSubscription, nil), window)
 		require.ErrorIs(t, err, eventstore.ErrClosed)
 		require.Equal(t, time.Second, time.Since(begun))
 	})

@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/app/private"
 	"github.com/goeventstore/eventstore/internal/client/transport"
 	"github.com/goeventstore/eventstore/internal/testkit/scripted"
 	"github.com/goeventstore/eventstore/messages"
@@ -44,7 +45,7 @@ func FuzzHostileServer(f *testing.F) {
 				requireKnownError(t, err)
 			})
 			group.Go(func() {
-				x, err := c.Transport().Open(ctx, messages.Raw(messages.SubscribeToStream, nil), transport.Window{Frames: 2, Bytes: 100})
+				x, err := private.Session(c).Open(ctx, messages.Raw(messages.SubscribeToStream, nil), transport.Window{Frames: 2, Bytes: 100})
 				for err == nil {
 					_, err = x.Recv(ctx)
 				}
@@ -142,7 +143,7 @@ func TestOnlyReadStreamFailsOnAPageThatDoesNotAdvance(t *testing.T) {
 		require.Equal(t, from, page.Next)
 		require.False(t, page.End)
 
-		pager := c.Pager("s", 0)
+		pager := private.NewPager(c, "s", 0)
 		defer pager.Close()
 		page, err = pager.Read(t.Context(), from)
 		require.NoError(t, err)

@@ -15,6 +15,7 @@ import (
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/admin"
 	"github.com/goeventstore/eventstore/eventstoretest"
+	"github.com/goeventstore/eventstore/internal/app/private"
 	"github.com/goeventstore/eventstore/listener"
 	"github.com/goeventstore/eventstore/subscription"
 )
@@ -63,7 +64,7 @@ func lateCredentials(user, password string) eventstore.Option {
 func TestALazyClientWaitsForItsCredentialsAndItsServer(t *testing.T) {
 	whileDown(t, func(t *testing.T, srv *eventstoretest.Server, url string) {
 		c := connectLazily(t, srv, url, lateCredentials("admin", "changeit"))
-		connection := c.Transport().Connection()
+		connection := private.Session(c).Connection()
 		var appends sync.WaitGroup
 		for i := range 5 {
 			appends.Go(func() {
@@ -84,12 +85,12 @@ func TestALazyClientWaitsForItsCredentialsAndItsServer(t *testing.T) {
 		require.NoError(t, sub.Close())
 		appends.Wait()
 		require.Zero(t, c.Stats().Reconnects)
-		require.Equal(t, connection, c.Transport().Connection())
+		require.Equal(t, connection, private.Session(c).Connection())
 
 		srv.Cut()
 		require.NoError(t, c.Ping(t.Context()))
 		require.EqualValues(t, 1, c.Stats().Reconnects)
-		require.Greater(t, c.Transport().Connection(), connection)
+		require.Greater(t, private.Session(c).Connection(), connection)
 	})
 }
 

@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/app/private"
 	"github.com/goeventstore/eventstore/internal/testkit/memnet"
 	"github.com/goeventstore/eventstore/internal/testkit/scripted"
 	"github.com/goeventstore/eventstore/messages"
@@ -229,7 +230,7 @@ func TestReadOnly(t *testing.T) {
 		"scavenge": func() error { return ignore(c.Call(t.Context(), messages.Raw(messages.ScavengeDatabase, nil))) },
 		"unknown":  func() error { return ignore(c.Call(t.Context(), messages.Raw(0x7F, nil))) },
 		"open": func() error {
-			_, err := c.Transport().Open(t.Context(), messages.Raw(messages.UpdatePersistentSubscription, nil), window)
+			_, err := private.Session(c).Open(t.Context(), messages.Raw(messages.UpdatePersistentSubscription, nil), window)
 			return err
 		},
 	} {
@@ -241,7 +242,7 @@ func TestReadOnly(t *testing.T) {
 	require.NoError(t, c.Ping(t.Context()))
 	_, err = c.ReadEvent(t.Context(), "s", eventstore.End)
 	require.ErrorIs(t, err, eventstore.ErrStreamNotFound)
-	x, err := c.Transport().Open(t.Context(), messages.Of(messages.SubscribeToStream, &pb.SubscribeToStream{EventStreamId: new(string), ResolveLinkTos: new(bool)}), window)
+	x, err := private.Session(c).Open(t.Context(), messages.Of(messages.SubscribeToStream, &pb.SubscribeToStream{EventStreamId: new(string), ResolveLinkTos: new(bool)}), window)
 	require.NoError(t, err)
 	require.NoError(t, x.Close())
 }

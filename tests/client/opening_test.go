@@ -12,6 +12,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/app/private"
 	"github.com/goeventstore/eventstore/internal/testkit/memnet"
 	"github.com/goeventstore/eventstore/internal/testkit/scripted"
 	"github.com/goeventstore/eventstore/internal/testkit/testenv"
@@ -25,7 +26,7 @@ import (
 var openers = map[string]func(ctx context.Context, c *eventstore.Client) error{
 	"an exchange": func(ctx context.Context, c *eventstore.Client) error {
 		for {
-			x, err := c.Transport().Open(ctx, subscribe, window)
+			x, err := private.Session(c).Open(ctx, subscribe, window)
 			for err == nil {
 				_, err = x.Recv(ctx)
 			}

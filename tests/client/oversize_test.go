@@ -15,6 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/app/private"
 	"github.com/goeventstore/eventstore/internal/testkit/scripted"
 	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 	"github.com/goeventstore/eventstore/messages"
@@ -264,7 +265,7 @@ func TestASingleEventLargerThanAFrameIsAnError(t *testing.T) {
 			},
 			"ReadEvent": func() error { _, err := c.ReadEvent(t.Context(), "s", eventstore.Start); return err },
 			"Open": func() error {
-				x, err := c.Transport().Open(t.Context(), subscribe, window)
+				x, err := private.Session(c).Open(t.Context(), subscribe, window)
 				require.NoError(t, err)
 				_, err = x.Recv(t.Context())
 				return err

@@ -13,6 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/app/private"
 	"github.com/goeventstore/eventstore/internal/testkit/heap"
 	"github.com/goeventstore/eventstore/internal/testkit/memnet"
 	"github.com/goeventstore/eventstore/internal/testkit/testenv"
@@ -151,7 +152,7 @@ func TestOpenWaitsForAConnectionUntilItsContextEnds(t *testing.T) {
 		defer cancel()
 		begun := time.Now()
 		l.cut()
-		_, err = c.Transport().Open(ctx, subscribe, window)
+		_, err = private.Session(c).Open(ctx, subscribe, window)
 		require.ErrorIs(t, err, context.DeadlineExceeded)
 		require.ErrorIs(t, err, l.refuse)
 		require.Equal(t, time.Second, time.Since(begun))

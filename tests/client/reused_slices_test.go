@@ -10,6 +10,7 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/eventstoretest"
+	"github.com/goeventstore/eventstore/internal/app/private"
 	"github.com/goeventstore/eventstore/messages"
 )
 
@@ -24,7 +25,7 @@ func TestAFilterDoesNotShareItsPrefixes(t *testing.T) {
 		prefixes[0] = "refund"
 		require.True(t, filter.Match(order))
 
-		message, err := filter.Message()
+		message, err := private.FilterMessage(filter)
 		require.NoError(t, err)
 		message.Data[0] = "refund"
 		require.True(t, filter.Match(order))
@@ -48,7 +49,7 @@ func TestReusingASliceOfOptionsChangesNoEarlierCall(t *testing.T) {
 			return func() error { return readToEnd(events) }
 		},
 		"Pager": func(ctx context.Context, c client, _ []eventstore.CallOption, opts []eventstore.ReadOption) func() error {
-			pager := c.Pager("s", 0, opts...)
+			pager := private.NewPager(c, "s", 0, opts...)
 			return func() error {
 				defer pager.Close()
 				_, err := pager.Read(ctx, eventstore.Start)

@@ -21,6 +21,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/app/private"
 	"github.com/goeventstore/eventstore/internal/testkit/memnet"
 	"github.com/goeventstore/eventstore/server"
 )
@@ -88,7 +89,7 @@ func TestAnEmptyFileOfTrustedCertificatesIsLoggedOnce(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "ca.pem")
 	require.NoError(t, os.WriteFile(file, trusted, 0o600))
 	var log strings.Builder
-	side, err := eventstore.ParseHTTPSide("tls://node?tlsCA="+file, eventstore.WithLogger(slog.New(slog.NewTextHandler(&log, nil))))
+	side, err := private.ParseHTTPSide("tls://node?tlsCA="+file, eventstore.WithLogger(slog.New(slog.NewTextHandler(&log, nil))))
 	require.NoError(t, err)
 	require.NoError(t, os.Truncate(file, 0))
 	for range 2 {

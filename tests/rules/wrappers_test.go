@@ -18,6 +18,7 @@ import (
 	"github.com/goeventstore/eventstore/cluster"
 	"github.com/goeventstore/eventstore/eventsrc"
 	"github.com/goeventstore/eventstore/eventstoretest"
+	"github.com/goeventstore/eventstore/internal/app/private"
 	"github.com/goeventstore/eventstore/typed"
 )
 
@@ -421,7 +422,7 @@ func wrapCluster(
 // A cluster before 23.10 can store half a request, so a client must not merge the appends of several callers.
 func wrapOldCluster(t *testing.T, m wrapMode) {
 	nodes, c := wrapCluster(t, cluster.Leader, m.resolver)
-	require.Equal(t, nodes.Client(t).Transport().Batches(), c.Transport().Batches())
+	require.Equal(t, private.Session(nodes.Client(t)).Batches(), private.Session(c).Batches())
 }
 
 // wrapRequireMove checks that an idle client leaves its node after a change in the cluster.

@@ -23,6 +23,7 @@ import (
 	"github.com/goeventstore/eventstore/chief/internal/layout"
 	"github.com/goeventstore/eventstore/internal/app/bookkeeping"
 	"github.com/goeventstore/eventstore/internal/app/history"
+	"github.com/goeventstore/eventstore/internal/app/private"
 	"github.com/goeventstore/eventstore/internal/base/pause"
 	"github.com/goeventstore/eventstore/internal/base/throttle"
 )
@@ -61,7 +62,7 @@ type Compactor struct {
 // New returns a Compactor that keeps the last keep events of each entity, which must be at least 1.
 func New(client *eventstore.Client, service string, keep int64, existing bool) *Compactor {
 	return &Compactor{
-		client: client, service: service, keep: keep, existing: existing, connection: client.Transport().Connection(),
+		client: client, service: service, keep: keep, existing: existing, connection: private.Session(client).Connection(),
 		events: &scan{client: client, prefix: service + "-"}, limits: &scan{client: client, prefix: metadataPrefix + service + "-"},
 		logLimit: throttle.NewLimiter(1, logInterval), stored: make(map[string]int64),
 	}
@@ -87,7 +88,7 @@ var errOutdated = errors.New("the connection or the read sides have changed")
 // checkConnection returns errOutdated if the client has reconnected. The server may have been restored from a backup in
 // the meantime, which would invalidate what we have read.
 func (c *Compactor) checkConnection() error {
-	if c.client.Transport().Connection() != c.connection {
+	if private.Session(c.client).Connection() != c.connection {
 		return errOutdated
 	}
 	return nil
@@ -101,7 +102,7 @@ func (c *Compactor) round(ctx context.Context) error {
 	c.mu.Unlock()
 
 	if c.checkConnection() != nil {
-		c.connection = c.client.Transport().Connection()
+		c.connection = private.Session(c.client).Connection()
 		c.isLoaded = false
 		return errOutdated
 	}
@@ -218,7 +219,7 @@ func (c *Compactor) Stored(stream string, number, connection int64) {
 
 	last, isKnown := c.stored[stream]
 	fits := isKnown || len(c.stored) < maxStreams
-	if connection == c.client.Transport().Connection() && fits {
+	if connection == private.Session(c.client).Connection() && fits {
 		c.stored[stream] = max(last, number)
 	}
 }

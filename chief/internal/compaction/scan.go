@@ -10,6 +10,7 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/app/history"
+	"github.com/goeventstore/eventstore/internal/app/private"
 	"github.com/goeventstore/eventstore/internal/client/paging"
 	"github.com/goeventstore/eventstore/internal/protocol/streammeta"
 )
@@ -66,14 +67,14 @@ func (s *scan) fill(ctx context.Context) error {
 		if s.readsSingly {
 			opts = append(opts, eventstore.PageSize(1))
 		}
-		s.pager = s.client.Pager(eventstore.AllStreams, 0, opts...)
+		s.pager = private.NewPager(s.client, eventstore.AllStreams, 0, opts...)
 	}
 
-	connection, start := s.client.Transport().Connection(), time.Now()
+	connection, start := private.Session(s.client).Connection(), time.Now()
 	bound := history.Bound{Client: s.client, Options: []eventstore.ReadOption{leader}}
 	for s.hasMore = true; s.hasMore && len(s.waiting) < batchEvents && time.Since(start) < batchTime; {
 		page, err := bound.Read(ctx, s.pager, s.next)
-		if s.client.Transport().Connection() != connection {
+		if private.Session(s.client).Connection() != connection {
 			s.readsSingly = true
 			return errOutdated
 		}

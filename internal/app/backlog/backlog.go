@@ -11,6 +11,7 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/app/history"
+	"github.com/goeventstore/eventstore/internal/app/private"
 )
 
 // DefaultLimit is the Limit of a Query that has none.
@@ -117,7 +118,7 @@ func scan(ctx context.Context, c *eventstore.Client, q *Query) (Backlog, error) 
 	}
 
 	size, reading := firstPageSize, ctx
-	if isAll && !q.Where.IsZero() && c.Transport().Protocol().FillsFilteredPages && !q.Until.IsZero() {
+	if isAll && !q.Where.IsZero() && private.Session(c).Protocol().FillsFilteredPages && !q.Until.IsZero() {
 		// With a filter, the server keeps searching until the page is full, however long that takes. So set a timeout.
 		var cancel context.CancelFunc
 		reading, cancel = context.WithTimeout(ctx, max(time.Until(q.Until), 0)+lastPageTimeout)

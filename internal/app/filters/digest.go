@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/app/private"
 	"github.com/goeventstore/eventstore/internal/protocol/index"
 	"github.com/goeventstore/eventstore/messages/pb"
 )
@@ -55,7 +56,7 @@ func DigestOf(f eventstore.Filter) Digest {
 
 // partsOf returns the kind of a filter's digest, and the texts that go into it.
 func partsOf(f *eventstore.Filter) (kind string, texts []string) {
-	m, _ := f.Message()
+	m, _ := private.FilterMessage(*f)
 	texts = slices.Compact(slices.Sorted(slices.Values(m.GetData())))
 
 	switch {

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/app/private"
 	"github.com/goeventstore/eventstore/internal/protocol/index"
 )
 
@@ -16,7 +17,7 @@ func CategoriesOf(f *eventstore.Filter) []string {
 	if f == nil {
 		return nil
 	}
-	m, _ := f.Message() // nil if the filter is not valid
+	m, _ := private.FilterMessage(*f) // nil if the filter is not valid
 	var names []string
 	for _, prefix := range m.GetData() {
 		names = append(names, strings.TrimSuffix(prefix, "-"))
@@ -38,7 +39,7 @@ func IndexOf(stream string, f *eventstore.Filter) Index {
 	if f == nil || stream != eventstore.AllStreams {
 		return Index{}
 	}
-	m, _ := f.Message() // nil if the filter is not valid
+	m, _ := private.FilterMessage(*f) // nil if the filter is not valid
 	return Index{Name: index.Of(m)}
 }
 

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/app/private"
 )
 
 // systemLinks lists the name prefixes of the streams that the server's built-in projections fill with links to events.
@@ -33,7 +34,7 @@ func asksForLinks(f *eventstore.Filter, stream string) bool {
 	if f == nil || f.IsZero() {
 		return false
 	}
-	m, _ := f.Message()
+	m, _ := private.FilterMessage(*f)
 	return slices.ContainsFunc(m.GetData(), func(text string) bool {
 		return strings.Contains(text, stream) || strings.Contains(text, "$>") // "$>" is the event type of every link
 	})

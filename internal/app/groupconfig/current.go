@@ -5,12 +5,13 @@ import (
 	"fmt"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/app/private"
 	"github.com/goeventstore/eventstore/internal/protocol/tcpext"
 )
 
 // Current is like Find, but does not return the filter. Over gRPC it queries the running group, which any user may do.
 func Current(ctx context.Context, c *eventstore.Client, stream, name string, opts ...eventstore.CallOption) (*Group, error) {
-	if !c.Transport().Protocol().GroupInfo {
+	if !private.Session(c).Protocol().GroupInfo {
 		return Find(ctx, c, stream, name, opts...)
 	}
 

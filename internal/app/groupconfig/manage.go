@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/app/private"
 	"github.com/goeventstore/eventstore/internal/protocol/tcpext"
 	"github.com/goeventstore/eventstore/messages"
 	"github.com/goeventstore/eventstore/messages/pb"
@@ -44,7 +45,7 @@ func Change(command messages.Command, s *Settings, from eventstore.Checkpoint, w
 		if from.IsEnd() {
 			position = eventstore.Position{Commit: -1, Prepare: -1}
 		}
-		filter, _ := where.Message() // nil without a filter; the caller has already rejected invalid filters
+		filter, _ := private.FilterMessage(where) // nil without a filter; the caller has already rejected invalid filters
 		tcpext.AddStartAndFilter(m, tcpext.Position(position), filter)
 	}
 	return messages.Of(command, m)

@@ -12,6 +12,7 @@ import (
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/eventstoretest"
 	"github.com/goeventstore/eventstore/internal/app/history"
+	"github.com/goeventstore/eventstore/internal/app/private"
 	"github.com/goeventstore/eventstore/internal/testkit/busy"
 	"github.com/goeventstore/eventstore/messages"
 )
@@ -32,7 +33,7 @@ func TestABoundEndsALoopOnlyAfterAllEarlierEvents(t *testing.T) {
 				return eventstoretest.Pass
 			})
 			client := srv.Client(t, eventstore.WithDialer(busy.Distant(srv).Dial))
-			pages := client.Pager(eventstore.AllStreams, 0, eventstore.Category("click"), eventstore.PageSize(10))
+			pages := private.NewPager(client, eventstore.AllStreams, 0, eventstore.Category("click"), eventstore.PageSize(10))
 			defer pages.Close()
 			ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 			defer cancel()

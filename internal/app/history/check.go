@@ -6,6 +6,7 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/app/bookkeeping"
+	"github.com/goeventstore/eventstore/internal/app/private"
 	"github.com/goeventstore/eventstore/internal/client/fingerprint"
 )
 
@@ -20,9 +21,6 @@ const (
 	Unreached = fingerprint.Unreached
 	Changed   = fingerprint.Changed
 )
-
-// Checker is the part of the client that compares fingerprints with the server.
-type Checker = fingerprint.Checker[eventstore.Checkpoint]
 
 // Stream is a stream of a server, or $all. It is always read without the reader's filter, because a filter can select
 // an index that lags behind the log.
@@ -47,7 +45,7 @@ func (s Stream) Check(ctx context.Context, m Fingerprint) (CheckResult, error) {
 	return s.checker().Check(bookkeeping.Mark(ctx), m)
 }
 
-func (s Stream) checker() Checker { return s.Client.Pager(s.Name, 0, s.options()...).(Checker) }
+func (s Stream) checker() private.Pager { return private.NewPager(s.Client, s.Name, 0, s.options()...) }
 
 // CheckPosition returns eventstore.ErrHistoryChanged if no record of $all starts at a checkpoint, and otherwise nil. If
 // the server rejects the position, all checks of that position share the rejection, which reads do not.
@@ -83,7 +81,7 @@ func (s Stream) fingerprintBefore(ctx context.Context, at eventstore.Checkpoint)
 		return Fingerprint{}, nil
 	}
 
-	done, err := s.Client.Transport().EnterLargeRead(ctx) // the record may be large
+	done, err := private.Session(s.Client).EnterLargeRead(ctx) // the record may be large
 	if err != nil {
 		return Fingerprint{}, err
 	}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/app/ordering"
+	"github.com/goeventstore/eventstore/internal/app/private"
 	"github.com/goeventstore/eventstore/internal/protocol/servertext"
 	"github.com/goeventstore/eventstore/messages"
 )
@@ -35,7 +36,7 @@ func (s Stream) IsBeyond(ctx context.Context, at, confirmed eventstore.Checkpoin
 		return false, nil
 	// The checkpoint claims to follow an event that lies past the reported end, so that event does not exist. Don't
 	// conclude this for $all over gRPC, where the reported end can be too early.
-	case at.Exclusive() && (!s.isAll() || s.Client.Transport().Protocol().RecordPositions):
+	case at.Exclusive() && (!s.isAll() || private.Session(s.Client).Protocol().RecordPositions):
 		return true, nil // for example, the checkpoint is "after event 7" but the last event is number 5
 	case !s.isAll():
 		return false, nil
@@ -58,7 +59,7 @@ func endOfLog(
 		return eventstore.End, err
 	}
 	next := eventstore.Position{Commit: page.NextCommit, Prepare: page.NextCommit}
-	if c.Transport().Protocol().RecordPositions {
+	if private.Session(c).Protocol().RecordPositions {
 		return eventstore.AtPosition(next), nil // the next event gets this position
 	}
 

@@ -6,6 +6,7 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/app/ordering"
+	"github.com/goeventstore/eventstore/internal/app/private"
 )
 
 // Verifier verifies that the server still has the history that a reader has passed. It is not safe for concurrent use.
@@ -30,7 +31,7 @@ func (t *Verifier) Advance(e *eventstore.ResolvedEvent) {
 // Resume is called when the reader has subscribed. It reports whether that was on a new connection, in which case the
 // fingerprint must be checked.
 func (t *Verifier) Resume() (isNew bool) {
-	connection := t.Client.Transport().Connection()
+	connection := private.Session(t.Client).Connection()
 	isNew = connection != t.connection
 	if isNew || t.result == Unknown {
 		t.connection = connection
@@ -40,7 +41,7 @@ func (t *Verifier) Resume() (isNew bool) {
 }
 
 // Reconnected reports whether the client has lost its connection since Resume, so replies may be from another history.
-func (t *Verifier) Reconnected() bool { return t.Client.Transport().Connection() != t.connection }
+func (t *Verifier) Reconnected() bool { return private.Session(t.Client).Connection() != t.connection }
 
 // Invalidate records that the fingerprint must be checked before the reader continues.
 func (t *Verifier) Invalidate() {

@@ -11,6 +11,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/app/private"
 	"github.com/goeventstore/eventstore/internal/app/streamcopy/scope"
 	"github.com/goeventstore/eventstore/internal/protocol/access"
 )
@@ -147,7 +148,7 @@ func (p *Plan) OpenedByDefaults(streams []*Stream) (reasons []string, protected 
 func (s Server) checksLinks(ctx context.Context) (bool, error) {
 	ctx, cancel := context.WithTimeout(ctx, CallTimeout)
 	defer cancel()
-	since20, err := s.Client.Transport().KnowsFilters(ctx)
+	since20, err := private.Session(s.Client).KnowsFilters(ctx)
 	return !since20, err
 }
 

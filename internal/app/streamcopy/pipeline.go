@@ -9,6 +9,7 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/app/engine"
+	"github.com/goeventstore/eventstore/internal/app/private"
 	"github.com/goeventstore/eventstore/internal/client/transport"
 	"github.com/goeventstore/eventstore/messages"
 )
@@ -107,7 +108,7 @@ func (t *ServerSink) checkPipeline(ctx context.Context, p *Plan) (err error) {
 	ctx, cancel := context.WithTimeout(ctx, CallTimeout)
 	defer cancel()
 	t.probed = true
-	t.keepsOrder, err = t.Client.Transport(t.CallOptions()).KeepsOrder(ctx, t.IsAdmin)
+	t.keepsOrder, err = private.Session(t.Client, t.CallOptions()).KeepsOrder(ctx, t.IsAdmin)
 	if err == nil && !t.keepsOrder {
 		p.NoteText(noteNoPipeline)
 	}
@@ -117,7 +118,7 @@ func (t *ServerSink) checkPipeline(ctx context.Context, p *Plan) (err error) {
 // pipeAll queues consecutive events of one stream behind all earlier writes, numbering them from first.
 func (t *ServerSink) pipeAll(ctx context.Context, p *Plan, s *Stream, first int64, events []eventstore.EventData) (err error) {
 	// Put many events in one append only if that is atomic. An older cluster may store just half if its leader fails.
-	whole := len(events) >= minBatchEvents && t.Client.Transport().Batches()
+	whole := len(events) >= minBatchEvents && private.Session(t.Client).Batches()
 	for len(events) > 0 && err == nil && s.Err == nil {
 		part := batch(events, t.appendSize)
 		if whole && len(part) >= minBatchEvents {
@@ -255,7 +256,7 @@ func (t *ServerSink) restart(ctx context.Context, p *Plan, a *pipelinedAppend) e
 
 	// Start a new chain, which is a series of appends that fails if the client reconnects. We need to notice any
 	// reconnect, even during the write below, because a new leader may have lost our recent appends.
-	t.chain = t.Client.Transport(t.CallOptions()).Chain()
+	t.chain = private.Session(t.Client, t.CallOptions()).Chain()
 	if err := t.storeAlone(ctx, a); err != nil {
 		if i := slices.IndexFunc(t.inFlight.appends, (*pipelinedAppend).isStored); i >= 0 && !eventstore.MaybeApplied(err) {
 			_ = p.outOfOrder(a.s, fmt.Sprintf("the target rejected %v but stored %s", a, storedOf(t.inFlight.appends[i:])))

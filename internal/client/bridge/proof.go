@@ -23,7 +23,7 @@ type pageProof struct {
 // isEnough reports whether we can trust that this page came from the same database as the previous one. A proxy may
 // have switched databases in between. If in doubt, the caller waits for a health check. Keep all such rules here.
 func (p pageProof) isEnough(part tcpext.Part) bool {
-	// Recognize a request from Client.Pager: it is the only multi-page reader that does not set OmitLast.
+	// Recognize a request from private.NewPager: it is the only multi-page reader that does not set OmitLast.
 	isOfPager := !part.OmitLast
 	switch {
 	case !part.Continues:

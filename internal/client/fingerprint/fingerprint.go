@@ -77,7 +77,7 @@ const (
 // Holds reports whether a reader may continue after the fingerprint.
 func (v CheckResult) Holds() bool { return v == Same || v == Gone }
 
-// Checker is implemented by the result of Client.Pager.
+// Checker is implemented by the result of private.NewPager.
 type Checker[C any] interface {
 	// Check compares a fingerprint with the server. That takes one request if the record is there. With Changed, the
 	// error matches eventstore.ErrHistoryChanged. With any other error the result is Unknown. For a fingerprint without

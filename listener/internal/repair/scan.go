@@ -11,6 +11,7 @@ import (
 	"github.com/goeventstore/eventstore/internal/app/checkpoints"
 	"github.com/goeventstore/eventstore/internal/app/history"
 	"github.com/goeventstore/eventstore/internal/app/ordering"
+	"github.com/goeventstore/eventstore/internal/app/private"
 	"github.com/goeventstore/eventstore/listener/internal/errkind"
 	"github.com/goeventstore/eventstore/listener/internal/eventinfo"
 	"github.com/goeventstore/eventstore/listener/internal/held"
@@ -71,7 +72,7 @@ func newScan(ctx context.Context, cfg *settings.Settings, stateStore *states.Sta
 	s := &scan{
 		cfg:        cfg,
 		stateStore: stateStore,
-		connection: cfg.Client.Transport().Connection(),
+		connection: private.Session(cfg.Client).Connection(),
 		skipped:    newSkippedStreams(cfg),
 		searchedTo: eventstore.End,
 		endOptions: []eventstore.ReadOption{cfg.Call(), eventstore.RawLinks()},
@@ -178,7 +179,7 @@ func (s *scan) checkReached(ctx context.Context, at history.Point) error {
 }
 
 func (s *scan) checkConnection() error {
-	if s.cfg.Client.Transport().Connection() != s.connection {
+	if private.Session(s.cfg.Client).Connection() != s.connection {
 		return errReconnected
 	}
 	return nil

@@ -5,10 +5,8 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/app/history"
 	"github.com/goeventstore/eventstore/internal/app/ordering"
-	"github.com/goeventstore/eventstore/internal/app/subopts"
 	"github.com/goeventstore/eventstore/listener/internal/errkind"
 	"github.com/goeventstore/eventstore/listener/internal/settings"
 	"github.com/goeventstore/eventstore/listener/internal/states"
@@ -51,15 +49,15 @@ func (r *run) confirmGap(ctx context.Context, store settings.Store, err error) e
 	return errkind.Truncated(gap.Gap)
 }
 
-// passesUpTo returns the option that lets the subscription pass the removed events that are no sign of a loss.
+// passesUpTo returns the number below which removed events are no sign of a loss.
 //
 // A checkpoint whose ID names no filter can lie before events that Where had excluded, even after a clean stop. So any
 // event that exists by now may be one of those.
-func (r *run) passesUpTo(own *states.Own) (eventstore.CallOption, error) {
+func (r *run) passesUpTo(own *states.Own) (int64, error) {
 	if !own.LacksWhere || r.cfg.Filter == nil || !r.cfg.EndsAtGaps() {
-		return subopts.PassBefore(0), nil
+		return 0, nil
 	}
 
 	end, err := r.cfg.History(r.cfg.Stream).End(r.deliveryCtx, own.At.Checkpoint)
-	return subopts.PassBefore(ordering.NextNumber(end)), err
+	return ordering.NextNumber(end), err
 }

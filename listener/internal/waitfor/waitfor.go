@@ -22,6 +22,7 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/app/filters"
+	"github.com/goeventstore/eventstore/internal/app/private"
 	"github.com/goeventstore/eventstore/internal/base/pause"
 	"github.com/goeventstore/eventstore/internal/protocol/index"
 	"github.com/goeventstore/eventstore/listener/internal/errkind"
@@ -131,7 +132,7 @@ func (w *Waits) checkFollows(stream string) error {
 	if w.cfg.Filter == nil || stream == followed {
 		return nil
 	}
-	m, err := w.cfg.Filter.Message()
+	m, err := private.FilterMessage(*w.cfg.Filter)
 	anyEvent := &eventstore.Event{Stream: stream, Type: index.EventType(index.Of(m))}
 	if err == nil && m.GetContext() == pb.Filter_StreamId && !w.cfg.Filter.Match(anyEvent) {
 		err = fmt.Errorf("%w: Config.Where excludes its stream", errkind.ErrNotFollowed)

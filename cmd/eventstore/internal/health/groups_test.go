@@ -13,6 +13,7 @@ import (
 	"github.com/goeventstore/eventstore/admin"
 	"github.com/goeventstore/eventstore/cmd/eventstore/internal/health"
 	"github.com/goeventstore/eventstore/internal/app/groupconfig"
+	"github.com/goeventstore/eventstore/internal/app/private"
 	"github.com/goeventstore/eventstore/internal/base/pause"
 	"github.com/goeventstore/eventstore/internal/testkit/incidents"
 	"github.com/goeventstore/eventstore/persistent"
@@ -36,7 +37,7 @@ func TestWorkingGroupsAreNoProblem(t *testing.T) {
 		s.Work("quiet", "quiet", nil)
 		s.Create("none", "unused")
 		want := map[string]string{"slow": "behind", "busy": "behind", "rare": "ok", "quiet": "ok", "unused": "no consumers"}
-		if s.Client.Transport().GRPC() {
+		if private.Session(s.Client).GRPC() {
 			s.Work(eventstore.AllStreams, "all", nil)
 			want["all"] = "ok"
 		}

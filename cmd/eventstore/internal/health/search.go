@@ -13,6 +13,7 @@ import (
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/admin"
 	"github.com/goeventstore/eventstore/internal/app/checkpoints"
+	"github.com/goeventstore/eventstore/internal/app/private"
 )
 
 const (
@@ -102,7 +103,7 @@ func (k *check) planSearch(ctx context.Context, projections []admin.Projection) 
 
 	log := span{stream: eventstore.AllStreams, from: eventstore.End, downTo: s.head}
 	// Filter on the server, except over gRPC. There, one read could scan the whole log and overrun our time limit.
-	if !k.Client.Transport().Protocol().FillsFilteredPages {
+	if !private.Session(k.Client).Protocol().FillsFilteredPages {
 		log.filter = eventstore.EventTypePrefix(checkpoints.Type)
 	}
 	s.head = last.Position

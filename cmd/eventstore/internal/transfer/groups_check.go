@@ -15,6 +15,7 @@ import (
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/admin"
 	"github.com/goeventstore/eventstore/internal/app/groupconfig"
+	"github.com/goeventstore/eventstore/internal/app/private"
 	"github.com/goeventstore/eventstore/internal/app/streamcopy"
 	"github.com/goeventstore/eventstore/internal/app/streamcopy/scope"
 	"github.com/goeventstore/eventstore/internal/protocol/streammeta"
@@ -152,7 +153,7 @@ func (t *serverSink) removes(p *plan, c *groupCopy) bool {
 		return true
 	}
 
-	canDelete := c.stream != eventstore.AllStreams || t.Client.Transport().Protocol().GroupsOnAll
+	canDelete := c.stream != eventstore.AllStreams || private.Session(t.Client).Protocol().GroupsOnAll
 	return c.createdByCopy() && !c.group.Busy && canDelete
 }
 
@@ -161,7 +162,7 @@ func (t *serverSink) checkGroup(ctx context.Context, p *plan, g *group) error {
 	if s := p.ByName[g.Stream]; s != nil && s.Err != nil {
 		return errors.New("its stream is not copied")
 	}
-	if g.Stream == eventstore.AllStreams && !t.Client.Transport().Protocol().GroupsOnAll {
+	if g.Stream == eventstore.AllStreams && !private.Session(t.Client).Protocol().GroupsOnAll {
 		return errors.New("creating a group on $all requires gRPC; connect to the target with kurrentdb://, or exclude $all")
 	}
 
@@ -256,7 +257,7 @@ func (t *serverSink) checkSettings(ctx context.Context, _ *plan, g *group) error
 	// The remaining rules depend on the target's version.
 	ctx, cancel := context.WithTimeout(ctx, streamcopy.CallTimeout)
 	defer cancel()
-	from206, err := t.Client.Transport().KnowsFilters(ctx)
+	from206, err := private.Session(t.Client).KnowsFilters(ctx)
 	switch {
 	case err != nil:
 		return err

@@ -13,6 +13,7 @@ import (
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/app/groupconfig"
 	"github.com/goeventstore/eventstore/internal/app/ordering"
+	"github.com/goeventstore/eventstore/internal/app/private"
 	"github.com/goeventstore/eventstore/internal/app/streamcopy"
 	"github.com/goeventstore/eventstore/persistent"
 )
@@ -75,7 +76,7 @@ func (t *serverSink) inspectGroup(ctx context.Context, c *groupCopy) error {
 			return err
 		},
 		func(ctx context.Context) error {
-			if c.group == nil || !t.Client.Transport().Protocol().GroupInfo {
+			if c.group == nil || !private.Session(t.Client).Protocol().GroupInfo {
 				return nil
 			}
 
@@ -174,7 +175,7 @@ func (t *serverSink) decide(p *plan, c *groupCopy, g *group) (action, error) {
 	// group has a checkpoint. A filtered group saves checkpoints even without consumers, so it may get one any moment.
 	mayIgnoreStart := c.hasCheckpoint || (g.Where != nil && c.createdByCopy())
 	filterDiffers := c.group.Filter.String() != g.Where.String()
-	cannotSetStrategy := g.Strategy == pinnedByCorrelation && !t.Client.Transport().Protocol().UpdatesAnyStrategy
+	cannotSetStrategy := g.Strategy == pinnedByCorrelation && !private.Session(t.Client).Protocol().UpdatesAnyStrategy
 	cannotUpdate := mayIgnoreStart || filterDiffers || cannotSetStrategy
 
 	switch {

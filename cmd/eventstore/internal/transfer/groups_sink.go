@@ -11,6 +11,7 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/app/groupconfig"
+	"github.com/goeventstore/eventstore/internal/app/private"
 	"github.com/goeventstore/eventstore/internal/app/streamcopy"
 	"github.com/goeventstore/eventstore/internal/app/streamcopy/scope"
 	"github.com/goeventstore/eventstore/internal/base/pause"
@@ -40,7 +41,7 @@ type serverSink struct {
 
 func (t *serverSink) Check(ctx context.Context, streams *streamcopy.Plan) error {
 	// Skip the group checks for a read-only client. ServerSink.Check returns nil then, but has recorded the problem.
-	if err := t.ServerSink.Check(ctx, streams); err != nil || t.Client.Transport().ReadOnly() {
+	if err := t.ServerSink.Check(ctx, streams); err != nil || private.Session(t.Client).ReadOnly() {
 		return err
 	}
 	return t.checkGroups(ctx, t.plan)

@@ -11,6 +11,7 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/app/groupconfig"
+	"github.com/goeventstore/eventstore/internal/app/private"
 	"github.com/goeventstore/eventstore/internal/app/streamcopy"
 	"github.com/goeventstore/eventstore/internal/app/streamcopy/scope"
 )
@@ -268,7 +269,7 @@ func (f *serverSource) checkReplayed(ctx context.Context, g *group) error {
 		return err
 	}
 
-	if !f.Client.Transport().Protocol().GroupInfo {
+	if !private.Session(f.Client).Protocol().GroupInfo {
 		g.mayHaveReplayed = true
 		return nil
 	}

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/app/private"
 )
 
 // readTimeout is the timeout of one read. The client retries until it expires, so a verification can survive a server
@@ -117,7 +118,7 @@ func (c *cursor) fetch(ctx context.Context) error {
 		page, err = c.side.client.ReadPage(ctx, c.stream, c.from, 1, c.opts...)
 	} else {
 		if c.pager == nil {
-			c.pager = c.side.client.Pager(c.stream, 0, c.opts...)
+			c.pager = private.NewPager(c.side.client, c.stream, 0, c.opts...)
 		}
 		page, err = c.pager.Read(ctx, c.from)
 	}

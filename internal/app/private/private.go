@@ -1,0 +1,49 @@
+// Package private gives the packages of this repository the parts of the root package that are not in its public API.
+// The functions are in accessors.go there.
+package private
+
+import (
+	"slices"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/client/accessors"
+	"github.com/goeventstore/eventstore/internal/client/target"
+	"github.com/goeventstore/eventstore/internal/client/transport"
+	"github.com/goeventstore/eventstore/messages"
+	"github.com/goeventstore/eventstore/messages/pb"
+)
+
+// Session returns the connection of a client, for requests with the given options.
+var Session = accessors.Session.(func(*eventstore.Client, ...eventstore.CallOption) transport.Session)
+
+// HaveSameCredentials reports whether two options override the credentials of a client in the same way.
+var HaveSameCredentials = accessors.HaveSameCredentials.(func(c *eventstore.Client, a, b eventstore.CallOption) bool)
+
+// Pager reads consecutive pages of a stream, and compares fingerprints with it.
+type Pager = accessors.Pager[eventstore.Checkpoint, eventstore.Page]
+
+// NewPager returns a Pager for catching up on a stream. The argument expected is the number of events that the caller is
+// likely to read, or 0 if that is unknown.
+func NewPager(c *eventstore.Client, stream string, expected int64, opts ...eventstore.ReadOption) Pager {
+	return newPager(c, stream, expected, slices.Clone(opts))
+}
+
+var newPager = accessors.NewPager.(func(*eventstore.Client, string, int64, []eventstore.ReadOption) Pager)
+
+// ParseHTTPSide returns the address and settings for a server's HTTP API. The argument text is a connection string or
+// the URL of the API, http(s)://[user:password@]host[:port].
+//
+// For tcp:// and tls:// the port is eventstore.DefaultHTTPPort, whereas cluster and gRPC connection strings already name
+// the HTTP port. HTTPS is used if the connection string or eventstore.WithTLS enables TLS, unless the connection string
+// has gossip=http.
+var ParseHTTPSide = accessors.ParseHTTPSide.(func(text string, opts ...eventstore.Option) (target.HTTPSide, error))
+
+// FilterMessage returns a filter as a new protocol message, or an error if the filter is invalid.
+var FilterMessage = accessors.FilterMessage.(func(eventstore.Filter) (*pb.Filter, error))
+
+// EventMemory has room for an event and a link.
+type EventMemory = [2]eventstore.Event
+
+// LendEvent converts a record without allocating. The result points into the memory, and shares Data and Metadata with
+// the record. Clear both after a burst, because a reference to one frame pins the buffer of the whole burst.
+var LendEvent = accessors.LendEvent.(func(*messages.ResolvedEvent, *EventMemory) eventstore.ResolvedEvent)

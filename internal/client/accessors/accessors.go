@@ -1,0 +1,24 @@
+// Package accessors carries functions from public packages to the other packages of this repository, so that the public
+// API needs no names for them. It lies below the root package and cannot name its types. Packages private and subscribe
+// give each function its type and its documentation, once, when the program starts.
+package accessors
+
+import (
+	"github.com/goeventstore/eventstore/internal/client/fingerprint"
+	"github.com/goeventstore/eventstore/internal/client/paging"
+)
+
+// The root package sets these functions, for package private.
+var (
+	Session, HaveSameCredentials, NewPager, ParseHTTPSide any
+	FilterMessage, LendEvent                              any
+)
+
+// Subscribe is set by package subscription, for package subscribe.
+var Subscribe any
+
+// Pager is the result of NewPager. C is eventstore.Checkpoint, and P is eventstore.Page.
+type Pager[C, P any] interface {
+	paging.Pager[C, P]
+	fingerprint.Checker[C]
+}
