@@ -1,61 +1,13 @@
 package client_test
 
 import (
-	"encoding/json"
-	"sync/atomic"
+	"errors"
 	"testing"
-	"testing/synctest"
-	"time"
 
-	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/goeventstore/eventstore"
-	"github.com/goeventstore/eventstore/admin"
-	"github.com/goeventstore/eventstore/eventstoretest"
-	"github.com/goeventstore/eventstore/messages"
 )
-
-// guarded is a server that checks permissions, with a client of an administrator.
-type guarded struct {
-	*eventstore.Client
-	t   *testing.T
-	srv *eventstoretest.Server
-	ada eventstore.CallOption // a user in the group hr
-}
-
-func onGuardedServers(t *testing.T, test func(*testing.T, *guarded)) {
-	t.Helper()
-	for name, opts := range map[string][]eventstoretest.Option{
-		"TCP":  {eventstoretest.InMemory(), eventstoretest.ForceEmbedded()},
-		"gRPC": {eventstoretest.InMemory(), eventstoretest.Dev(), eventstoretest.TLS()},
-	} {
-		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
-				srv := eventstoretest.Run(t, opts...)
-				ada := admin.NewUser{Login: "ada", FullName: "Ada", Password: "secret", Groups: []string{"hr"}}
-				require.NoError(t, srv.Admin(t).CreateUser(t.Context(), ada))
-				test(t, &guarded{Client: srv.Client(t), t: t, srv: srv, ada: eventstore.As("ada", "secret")})
-			})
-		})
-	}
-}
-
-// fill appends three events to a stream, and gives it exactly the metadata.
-func (g *guarded) fill(stream, metadata string) {
-	g.t.Helper()
-	_, err := g.Append(g.t.Context(), stream, eventstore.Any, numbered(3))
-	require.NoError(g.t, err)
-	_, err = g.SetRawMetadata(g.t.Context(), stream, eventstore.Any, []byte(metadata))
-	require.NoError(g.t, err)
-}
-
-func (g *guarded) metadata(stream string) eventstore.StreamMetadata {
-	g.t.Helper()
-	m, err := g.Metadata(g.t.Context(), stream)
-	require.NoError(g.t, err)
-	return m
-}
 
 // Delete is refused for exactly the ACLs that a blind SetMetadata keeps, or refuses to decide on.
 func TestOnlyAnACLThatProtectsStays(t *testing.T) {
@@ -129,67 +81,6 @@ func TestOnlyAnACLThatProtectsStays(t *testing.T) {
 	})
 }
 
-func TestBlindMetadataUncoversOnlyWhatTheCallerHasSeen(t *testing.T) {
-	const covered = `{"$tb":2,"$acl":{"$r":"hr"}}`
-	type metadata = eventstore.StreamMetadata
-	uncovered := func(m metadata) metadata {
-		m.TruncateBefore = 0
-		m.ACL = nil
-		m.MaxCount = 9
-		return m
-	}
-
-	onGuardedServers(t, func(t *testing.T, g *guarded) {
-		g.fill("template", `{"$maxCount":9}`)
-		for stream, tt := range map[string]struct {
-			expected eventstore.ExpectedVersion
-			change   func(stored metadata) metadata
-			want     string
-		}{
-			"Any":                             {eventstore.Any, func(metadata) metadata { return metadata{MaxCount: 9} }, `{"$maxCount":9,"$tb":2,"$acl":{"$r":"hr"}}`},
-			"StreamExists":                    {eventstore.StreamExists, func(metadata) metadata { return metadata{MaxCount: 9} }, `{"$maxCount":9,"$tb":2,"$acl":{"$r":"hr"}}`},
-			"another ACL":                     {eventstore.Any, func(metadata) metadata { return metadata{ACL: &eventstore.ACL{}} }, `{"$tb":2,"$acl":{}}`},
-			"another stream":                  {eventstore.Any, func(metadata) metadata { return g.metadata("template") }, `{"$maxCount":9,"$tb":2,"$acl":{"$r":"hr"}}`},
-			"a changed read":                  {eventstore.Any, uncovered, `{"$maxCount":9}`},
-			"an emptied read":                 {eventstore.Any, func(m metadata) metadata { return metadata{Raw: m.Raw} }, `{}`},
-			"a zero value at a named version": {0, func(metadata) metadata { return metadata{} }, `{}`},
-			"a named version":                 {0, func(metadata) metadata { return metadata{MaxCount: 9} }, `{"$maxCount":9}`},
-		} {
-			g.fill(stream, covered)
-			_, err := g.SetMetadata(t.Context(), stream, tt.expected, tt.change(g.metadata(stream)))
-			require.NoError(t, err, stream)
-			require.JSONEq(t, tt.want, string(g.metadata(stream).Raw), stream)
-		}
-	})
-}
-
-func TestEmptyMetadataIsRefusedWhereItWouldUncoverEvents(t *testing.T) {
-	onGuardedServers(t, func(t *testing.T, g *guarded) {
-		for stored, isRefused := range map[string]bool{
-			`{"$tb":2}`:                    true,
-			`{"$acl":{"$r":"hr"}}`:         true,
-			`{"$acl":{"$r":"$all"}}`:       false,
-			`{"$maxAge":60}`:               false,
-			`{"$tb":2,"$maxCount":"many"}`: false, // servers ignore it
-		} {
-			for _, expected := range []eventstore.ExpectedVersion{eventstore.Any, eventstore.StreamExists} {
-				g.fill(stored, stored)
-				empty := eventstore.StreamMetadata{Custom: map[string]json.RawMessage{}}
-
-				_, err := g.SetMetadata(t.Context(), stored, expected, empty)
-
-				if isRefused {
-					require.ErrorIs(t, err, eventstore.ErrArgument, stored)
-					require.Equal(t, stored, string(g.metadata(stored).Raw))
-					continue
-				}
-				require.NoError(t, err, stored)
-				require.Equal(t, "{}", string(g.metadata(stored).Raw))
-			}
-		}
-	})
-}
-
 func TestHardDeletedSettingsAreNoSettings(t *testing.T) {
 	onGuardedServers(t, func(t *testing.T, g *guarded) {
 		require.NoError(t, g.SetSystemSettings(t.Context(), eventstore.SystemSettings{UserStreams: &eventstore.ACL{}}))
@@ -203,42 +94,6 @@ func TestHardDeletedSettingsAreNoSettings(t *testing.T) {
 		require.ErrorIs(t, errorOf(g.Delete(t.Context(), "salary", eventstore.Any)), eventstore.ErrArgument)
 		require.NoError(t, errorOf(g.SetMetadata(t.Context(), "salary", eventstore.Any, eventstore.StreamMetadata{MaxCount: 9})))
 		require.NotNil(t, g.metadata("salary").ACL)
-	})
-}
-
-func TestARetentionAtEachStartBringsNoDeletedEventBack(t *testing.T) {
-	onGuardedServers(t, func(t *testing.T, g *guarded) {
-		g.fill("cart", `{}`)
-		_, err := g.Delete(t.Context(), "cart", eventstore.Any)
-		require.NoError(t, err)
-
-		for range 3 {
-			_, err = g.SetMetadata(t.Context(), "cart", eventstore.Any, eventstore.StreamMetadata{MaxCount: 9})
-			require.NoError(t, err)
-			require.Empty(t, visible(t, g.Client, "cart"))
-		}
-	})
-}
-
-func TestBlindMetadataUndoesNoConcurrentProtection(t *testing.T) {
-	onGuardedServers(t, func(t *testing.T, g *guarded) {
-		var isDelayed atomic.Bool
-		g.srv.Intercept(func(f *eventstoretest.Frame) eventstoretest.Fault {
-			if f.Command == messages.WriteEvents && !isDelayed.Swap(true) {
-				return eventstoretest.Delay(time.Second)
-			}
-			return eventstoretest.Pass
-		})
-		operator := g.srv.Client(t)
-		time.AfterFunc(time.Second/2, func() {
-			_, err := operator.SetRawMetadata(t.Context(), "salary", eventstore.Any, []byte(`{"$acl":{"$r":"hr"}}`))
-			assert.NoError(t, err)
-		})
-
-		_, err := g.SetMetadata(t.Context(), "salary", eventstore.Any, eventstore.StreamMetadata{MaxCount: 9})
-
-		require.NoError(t, err)
-		require.JSONEq(t, `{"$maxCount":9,"$acl":{"$r":"hr"}}`, string(g.metadata("salary").Raw))
 	})
 }
 
@@ -258,53 +113,30 @@ func TestSettingsForSystemStreamsOpenNoUserStream(t *testing.T) {
 	})
 }
 
-func TestARetriedDeleteLeavesARecreatedStreamAlone(t *testing.T) {
-	onGuardedServers(t, func(t *testing.T, g *guarded) {
-		blindToMetadata := eventstore.SystemSettings{UserStreams: &eventstore.ACL{MetaRead: []string{}}}
-		require.NoError(t, g.SetSystemSettings(t.Context(), blindToMetadata))
-
-		for stream, tt := range map[string]struct {
-			user eventstore.CallOption
-			lost messages.Command
-			left []int64
-		}{
-			"applied":                         {eventstore.Options(), messages.DeleteStreamCompleted, []int64{3}},
-			"applied, without metadata":       {g.ada, messages.DeleteStreamCompleted, []int64{3}},
-			"never arrived":                   {eventstore.Options(), messages.DeleteStream, nil},
-			"never arrived, without metadata": {g.ada, messages.DeleteStream, nil},
-		} {
-			g.fill(stream, `{}`)
-			dropFirst(g.srv, tt.lost)
-			time.AfterFunc(time.Second, func() {
-				_, err := g.Append(t.Context(), stream, eventstore.Any, numbered(1))
-				assert.NoError(t, err)
-			})
-
-			_, err := g.srv.Client(t).Delete(t.Context(), stream, eventstore.Any, tt.user)
-
-			if tt.left == nil {
-				require.NoError(t, err, stream)
-				require.True(t, g.isSoftDeleted(stream), stream)
-				continue
-			}
-			require.True(t, eventstore.MaybeApplied(err), "%s: %v", stream, err)
-			require.Equal(t, tt.left, visible(t, g.Client, stream), stream)
-		}
-	})
-}
-
-func (g *guarded) isSoftDeleted(stream string) bool {
-	g.t.Helper()
-	m := g.metadata(stream)
-	return m.SoftDeleted()
-}
-
-// visible returns the numbers of the events that a read of the stream gives.
-func visible(t *testing.T, c *eventstore.Client, stream string) (numbers []int64) {
-	t.Helper()
-	for e, err := range c.ReadStream(t.Context(), stream, eventstore.Start) {
+func TestSystemSettingsAgreeWithTheServer(t *testing.T) {
+	c, ctx := embedded(t), t.Context()
+	const acl = `"$userStreamAcl":{"$r":"hr"}`
+	for _, test := range []struct {
+		text               string
+		protects, accepted bool
+	}{
+		{"\uFEFF{$userStreamAcl:{$r:'hr',},}", true, true},
+		{`{"$USERStreamAcl":{"$r":"hr"}}`, false, true},
+		{`{` + acl + `,"$systemStreamAcl":null}`, false, false},
+		{`{"$userStreamAcl":{"$x":"a"},` + acl + `}`, false, false},
+		{`null`, false, false},
+	} {
+		_, err := c.AppendOne(ctx, "$settings", eventstore.Any, eventstore.EventData{Type: "$settings", Data: []byte(test.text)})
 		require.NoError(t, err)
-		numbers = append(numbers, e.Event.Number)
+		_, err = c.LastEvent(ctx, "s", asOperator)
+		require.Equal(t, test.protects, errors.Is(err, eventstore.ErrAccessDenied), test.text)
+
+		s, err := c.SystemSettings(ctx)
+		if test.accepted {
+			require.NoError(t, err, test.text)
+		} else {
+			require.ErrorIs(t, err, eventstore.ErrMetadata, test.text)
+		}
+		require.Equal(t, test.protects, s.UserStreams != nil, test.text)
 	}
-	return numbers
 }

@@ -72,3 +72,21 @@ func TestCheckpointCompare(t *testing.T) {
 	require.NoError(t, err)
 	require.Equal(t, -1, got)
 }
+
+// FuzzCheckpoint checks that any string is either an error, or a checkpoint that is written as the same string.
+func FuzzCheckpoint(f *testing.F) {
+	for _, s := range []string{"start", "end", "at 0", "after 9223372036854775807", "at C:1/P:2", "after C:-1/P:1", "at +5", "", "at \x00"} {
+		f.Add(s)
+	}
+	f.Fuzz(func(t *testing.T, s string) {
+		var from eventstore.Checkpoint
+		if err := from.UnmarshalText([]byte(s)); err != nil {
+			require.ErrorIs(t, err, eventstore.ErrArgument)
+			require.Zero(t, from)
+			return
+		}
+		var again eventstore.Checkpoint
+		require.NoError(t, again.UnmarshalText([]byte(from.String())))
+		require.Equal(t, from, again)
+	})
+}

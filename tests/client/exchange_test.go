@@ -14,28 +14,7 @@ import (
 	"github.com/goeventstore/eventstore/internal/client/transport"
 	"github.com/goeventstore/eventstore/internal/testkit/scripted"
 	"github.com/goeventstore/eventstore/messages"
-	"github.com/goeventstore/eventstore/messages/pb"
 )
-
-var (
-	subscribe = messages.Raw(messages.SubscribeToStream, nil)
-	window    = transport.Window{Frames: 100, Bytes: 1 << 20}
-)
-
-func push(p *scripted.Peer, id messages.ID, from, to int) {
-	for i := from; i < to; i++ {
-		p.Send(messages.StreamEventAppeared, id, fmt.Sprint(i))
-	}
-}
-
-func recv(t *testing.T, x *transport.Exchange, from, to int) {
-	t.Helper()
-	for i := from; i < to; i++ {
-		r, err := x.Recv(t.Context())
-		require.NoError(t, err)
-		require.Equal(t, fmt.Sprint(i), string(r.Body))
-	}
-}
 
 func TestAnExchangeDeliversInOrderAndThenTheCause(t *testing.T) {
 	play(t, func(p *scripted.Peer) {
@@ -151,44 +130,6 @@ func TestAFrameOverTheWindowIsHeldAlone(t *testing.T) {
 			require.Contains(t, string(r.Body), fmt.Sprint(i))
 			require.NoError(t, x.Send(t.Context(), messages.Raw(messages.Ping, nil)))
 		}
-	})
-}
-
-func TestOpenFollowsNotHandledAndLosses(t *testing.T) {
-	play(t, func(p *scripted.Peer) {
-		id := p.Want(messages.SubscribeToStream).ID
-		switch p.Number {
-		case 1: // lost before the first reply
-		case 2:
-			p.SendRequest(id, messages.Of(messages.NotHandled, &pb.NotHandled{}))
-			for p.Next().Command != messages.SubscribeToStream { // the client ends the first attempt before
-				continue
-			}
-			alive(p, func(messages.Frame) bool { return false }) // silent for 7 s, and then cut
-		default:
-			push(p, id, 0, 1)
-			scripted.Drain(p)
-		}
-	}, func(t *testing.T, c *eventstore.Client) {
-		x, err := private.Session(c).Open(t.Context(), subscribe, window)
-		require.NoError(t, err)
-		recv(t, x, 0, 1)
-	})
-}
-
-func TestOpenDoesNotRepeatUnsafeRequests(t *testing.T) {
-	play(t, func(p *scripted.Peer) {
-		if p.Number > 1 {
-			scripted.Drain(p) // the client may have closed the connection
-			return
-		}
-		p.Next()
-	}, func(t *testing.T, c *eventstore.Client) {
-		_, err := private.Session(c).Open(t.Context(), messages.Raw(messages.CreatePersistentSubscription, nil), window)
-		require.ErrorIs(t, err, eventstore.ErrConnectionLost)
-		require.True(t, eventstore.MaybeApplied(err))
-		_, err = private.Session(c).Open(t.Context(), subscribe, transport.Window{})
-		require.ErrorIs(t, err, eventstore.ErrArgument)
 	})
 }
 

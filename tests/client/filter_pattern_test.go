@@ -105,14 +105,6 @@ func allWhere(f eventstore.Filter) subscription.Config {
 	return subscription.Config{Stream: eventstore.AllStreams, From: eventstore.Start, Where: f}
 }
 
-func listenerWhere(t *testing.T, c *eventstore.Client, f eventstore.Filter) *listener.Listener {
-	t.Helper()
-	cfg := listener.Config{Name: "l", Stream: eventstore.AllStreams, From: eventstore.Start, Where: f, Store: listener.MemoryStore()}
-	l, err := listener.New(c, cfg, func(context.Context, eventstore.ResolvedEvent) error { return nil })
-	require.NoError(t, err)
-	return l
-}
-
 func TestAPatternSelectsTheSameEventsWhoeverAppliesIt(t *testing.T) {
 	onKinds(t, "old tcp grpc", func(t *testing.T, kind string) {
 		c := patternClient(t, kind, patternTypes...)
@@ -151,6 +143,14 @@ func TestALookaheadIsPassedToTheServer(t *testing.T) {
 		require.NoError(t, err)
 		require.Equal(t, []string{"Order", "OrderGeändert", "Orders"}, got)
 	})
+}
+
+func listenerWhere(t *testing.T, c *eventstore.Client, f eventstore.Filter) *listener.Listener {
+	t.Helper()
+	cfg := listener.Config{Name: "l", Stream: eventstore.AllStreams, From: eventstore.Start, Where: f, Store: listener.MemoryStore()}
+	l, err := listener.New(c, cfg, func(context.Context, eventstore.ResolvedEvent) error { return nil })
+	require.NoError(t, err)
+	return l
 }
 
 func TestTheClientRefusesToApplyALookahead(t *testing.T) {

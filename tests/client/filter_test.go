@@ -10,10 +10,15 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/app/private"
 	"github.com/goeventstore/eventstore/internal/testkit/scripted"
 	"github.com/goeventstore/eventstore/messages"
 	"github.com/goeventstore/eventstore/messages/pb"
 )
+
+func wire(context pb.Filter_FilterContext, kind pb.Filter_FilterType, data ...string) *pb.Filter {
+	return &pb.Filter{Context: &context, Type: &kind, Data: data}
+}
 
 // Servers from 20.6 on get the filter. Older servers refuse that request once, and then get requests without a filter
 // for the rest of the connection. The result is the same.
@@ -91,10 +96,6 @@ func TestFiltersOnTheWire(t *testing.T) {
 	}
 }
 
-func wire(context pb.Filter_FilterContext, kind pb.Filter_FilterType, data ...string) *pb.Filter {
-	return &pb.Filter{Context: &context, Type: &kind, Data: data}
-}
-
 // Servers from 20.6 on refuse a filtered read with the reply to a read without a filter.
 func TestARefusedFilteredRead(t *testing.T) {
 	denied := messages.AllPage{Commit: -1, Prepare: -1, NextCommit: -1, NextPrepare: -1, Result: messages.ReadAllAccessDenied, Error: "Access Denied"}
@@ -140,88 +141,40 @@ func TestInvalidFilters(t *testing.T) {
 	})
 }
 
-// transactionLog is a log of single events with a transaction of three events in between. Like servers from 20.6 to
-// 23.10.1, it leaves out the transaction if it has compared as many events with the filter as the page may have.
-type transactionLog struct {
-	events, transaction int64 // the number of events, and that of the first one of the transaction
-	requests            int
-}
-
-func (l *transactionLog) page(t *testing.T, f messages.Frame) messages.Request {
-	t.Helper()
-	var m pb.FilteredReadAllEvents
-	require.Equal(t, messages.FilteredReadAllEventsForward, f.Command)
-	require.NoError(t, (messages.Reply{Body: f.Body}).Unmarshal(&m))
-	l.requests++
-	from := m.GetCommitPosition()
-	next, compared, found := from, int32(0), int32(0)
-	head := messages.AllPage{Commit: from, Prepare: from}
-	body := head.AppendHead(nil)
-	for ; next < l.events && compared < m.GetMaxSearchWindow() && found < m.GetMaxCount(); next++ {
-		inTransaction := next >= l.transaction && next < l.transaction+3
-		if inTransaction && compared >= m.GetMaxCount() {
-			continue
-		}
-		if compared++; inTransaction {
-			record := messages.EventRecord{Stream: "rare", ID: uuid.New(), Type: "t", Number: next - l.transaction}
-			body = messages.AppendResolved(body, 3, record.AppendTo(nil), nil, next, next)
-			found++
-		}
-	}
-	head.NextCommit, head.NextPrepare = next, next
-	if body = head.AppendTo(body); next == l.events {
-		body = append(body, 6<<3, 1) // the end of the stream
-	}
-	return messages.Raw(f.Command+1, body)
-}
-
-// A filtered read finds the events of transactions, whatever the size of its pages is, and passes many events without a
-// match with few requests.
-func TestFilteredReadsFindTransactions(t *testing.T) {
-	const events = 100_000
-	rare := eventstore.StreamPrefix("rare")
+func TestAReadIgnoresNoFilter(t *testing.T) {
+	c := embedded(t)
 	for name, tt := range map[string]struct {
-		read        func(t *testing.T, c *eventstore.Client) []int64
-		maxRequests int
+		first, second eventstore.Filter
+		isRefused     bool
 	}{
-		"a sequence": {maxRequests: 55, read: func(t *testing.T, c *eventstore.Client) (numbers []int64) {
-			for e, err := range c.ReadAll(t.Context(), eventstore.Start, rare) {
-				require.NoError(t, err)
-				numbers = append(numbers, e.Event.Number)
-			}
-			return numbers
-		}},
-		"small pages": {maxRequests: 60, read: func(t *testing.T, c *eventstore.Client) (numbers []int64) {
-			for e, err := range c.ReadAll(t.Context(), eventstore.Start, rare, eventstore.PageSize(2)) {
-				require.NoError(t, err)
-				numbers = append(numbers, e.Event.Number)
-			}
-			return numbers
-		}},
-		"pages of one event": {maxRequests: 200, read: func(t *testing.T, c *eventstore.Client) (numbers []int64) {
-			for page := (eventstore.Page{Next: eventstore.Start}); !page.End; {
-				var err error
-				page, err = c.ReadPage(t.Context(), eventstore.AllStreams, page.Next, 1, rare)
-				require.NoError(t, err)
-				require.LessOrEqual(t, len(page.Events), 1)
-				for _, e := range page.Events {
-					numbers = append(numbers, e.Event.Number)
-				}
-			}
-			return numbers
-		}},
+		"two kinds":                 {eventstore.StreamPrefix("acme-"), eventstore.EventTypePrefix("paid"), true},
+		"two categories":            {eventstore.Category("a"), eventstore.Category("b"), true},
+		"prefixes that look alike":  {eventstore.StreamPrefix("a b"), eventstore.StreamPrefix("a", "b"), true},
+		"a prefix after a category": {eventstore.Category("a"), eventstore.StreamPrefix("a-"), true},
+		"the same twice":            {eventstore.Category("a"), eventstore.Category("a"), false},
+		"a category narrows":        {eventstore.ExcludeSystemEvents(), eventstore.Category("a"), false},
 	} {
-		t.Run(name, func(t *testing.T) {
-			log := &transactionLog{events: events, transaction: 700}
-			play(t, func(p *scripted.Peer) {
-				alive(p, func(f messages.Frame) bool {
-					p.SendRequest(f.ID, log.page(t, f))
-					return true
-				})
-			}, func(t *testing.T, c *eventstore.Client) {
-				require.Equal(t, []int64{0, 1, 2}, tt.read(t, c))
-				require.LessOrEqual(t, log.requests, tt.maxRequests)
-			})
-		})
+		_, err := c.ReadPage(t.Context(), eventstore.AllStreams, eventstore.Start, 10, tt.first, tt.second)
+		if tt.isRefused {
+			require.ErrorIs(t, err, eventstore.ErrArgument, name)
+		} else {
+			require.NoError(t, err, name)
+		}
+	}
+}
+
+func TestAFilterDoesNotShareItsPrefixes(t *testing.T) {
+	for _, newFilter := range []func(...string) eventstore.Filter{eventstore.StreamPrefix, eventstore.EventTypePrefix} {
+		order := &eventstore.Event{Stream: "order-1", Type: "orderPlaced"}
+		prefixes := []string{"order"}
+		filter := newFilter(prefixes...)
+
+		prefixes[0] = "refund"
+		require.True(t, filter.Match(order))
+
+		message, err := private.FilterMessage(filter)
+		require.NoError(t, err)
+		message.Data[0] = "refund"
+		require.True(t, filter.Match(order))
 	}
 }

@@ -2,9 +2,9 @@ package client_test
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -12,55 +12,11 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/goeventstore/eventstore"
-	"github.com/goeventstore/eventstore/internal/testkit/memnet"
+	"github.com/goeventstore/eventstore/eventstoretest"
 	"github.com/goeventstore/eventstore/internal/testkit/scripted"
 	"github.com/goeventstore/eventstore/messages"
 	"github.com/goeventstore/eventstore/messages/pb"
-	"github.com/goeventstore/eventstore/server"
 )
-
-// hookLog implements all hooks except TraceCall, and stores a line for each call of a method.
-type hookLog struct {
-	mu    sync.Mutex
-	lines []string
-}
-
-func (w *hookLog) record(format string, args ...any) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	w.lines = append(w.lines, fmt.Sprintf(format, args...))
-}
-
-func (w *hookLog) take() []string {
-	synctest.Wait()
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	lines := w.lines
-	w.lines = nil
-	return lines
-}
-
-func (w *hookLog) OnDial(i eventstore.DialInfo)       { w.record("dial %s %v: %v", i.Addr, i.Took, i.Err) }
-func (w *hookLog) OnConnect(i eventstore.ConnectInfo) { w.record("connect %s", i.Addr) }
-func (w *hookLog) OnDisconnect(i eventstore.DisconnectInfo) {
-	w.record("disconnect %s: %v", i.Addr, i.Err)
-}
-func (w *hookLog) OnCallStart(i eventstore.CallStartInfo) { w.record("start %s", i.Command) }
-func (w *hookLog) OnCallEnd(i eventstore.CallEndInfo) {
-	w.record("end %s at %s, attempts %d, sent %d, received %d, %v: %v", i.Command, i.Addr, i.Attempts, i.Sent, i.Received, i.Took, i.Err)
-}
-
-func (w *hookLog) OnHeartbeat(i eventstore.HeartbeatInfo) {
-	w.record("heartbeat %s %v", i.Addr, i.RoundTrip)
-}
-
-func (w *hookLog) OnRetry(i eventstore.RetryInfo) {
-	w.record("retry %s after %d and %v: %v", i.Command, i.Attempt, i.After, i.Err)
-}
-
-func (w *hookLog) OnLateFrame(i eventstore.LateFrameInfo) {
-	w.record("late %s %s %d", i.Addr, i.Command, i.Bytes)
-}
 
 // The hooks are called in this order, from the first attempt to connect to the end of a call.
 func TestHooksAreCalledInOrder(t *testing.T) {
@@ -168,54 +124,176 @@ func TestInvalidHookIsRejected(t *testing.T) {
 	}
 }
 
-func TestWatch(t *testing.T) {
+func TestWithHooksKeepsItsHooks(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := &line{Network: memnet.New()}
-		srv, err := server.Start(server.Config{Listen: l.Listen})
-		require.NoError(t, err)
-		c, err := eventstore.Connect(t.Context(), srv.URL(), eventstore.WithDialer(l.Dial))
-		require.NoError(t, err)
-		ctx, cancel := context.WithCancel(t.Context())
-		defer cancel()
-		phases := make(chan eventstore.Phase, 100)
-		watch := func(ctx context.Context) {
-			for s := range c.Watch(ctx) {
-				phases <- s.Phase
-			}
-			close(phases)
-		}
-		go watch(ctx)
-		synctest.Wait()
-		l.mu.Lock()
-		l.refuse = errors.New("no server")
-		l.mu.Unlock()
-		l.cut()
-		synctest.Wait()
-		l.mu.Lock()
-		l.refuse = nil
-		l.mu.Unlock()
-		time.Sleep(time.Minute)
-		synctest.Wait()
-		cancel()
-		var got []eventstore.Phase
-		for p := range phases {
-			if len(got) == 0 || got[len(got)-1] != p { // a failed attempt is a change of the state, but not of the phase
-				got = append(got, p)
-			}
-		}
-		require.Equal(t, []eventstore.Phase{eventstore.Connected, eventstore.Reconnecting, eventstore.Connected}, got)
+		var dialed atomic.Bool
+		hooks := []eventstore.Hook{dials(func(eventstore.DialInfo) { dialed.Store(true) })}
+		option := eventstore.WithHooks(hooks...)
+		hooks[0] = dials(func(eventstore.DialInfo) {})
 
-		for range c.Watch(t.Context()) {
-			break // the caller may leave the loop
-		}
-		phases = make(chan eventstore.Phase, 100)
-		go watch(t.Context())
-		synctest.Wait()
-		require.NoError(t, c.Close())
-		require.Equal(t, eventstore.Connected, <-phases)
-		require.Equal(t, eventstore.Closed, <-phases)
-		_, more := <-phases
-		require.False(t, more, "Watch ends with the client")
-		require.NoError(t, srv.Close())
+		eventstoretest.Run(t, eventstoretest.InMemory()).Client(t, option)
+		require.True(t, dialed.Load())
 	})
+}
+
+type spanKey struct{}
+
+// spans is a tracer. It numbers the calls, and finds the parent of each in its context.
+type spans struct {
+	mu    sync.Mutex
+	last  int
+	open  map[int]eventstore.CallStartInfo
+	ended []string
+}
+
+func (s *spans) TraceCallStart(ctx context.Context, info eventstore.CallStartInfo) context.Context {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.last++
+	s.open[s.last] = info
+	parent, _ := ctx.Value(spanKey{}).(string)
+	return context.WithValue(ctx, spanKey{}, fmt.Sprintf("%s>%d", parent, s.last))
+}
+
+func (s *spans) TraceCallEnd(ctx context.Context, info eventstore.CallEndInfo) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.ended = append(s.ended, fmt.Sprintf("%s %s %q", ctx.Value(spanKey{}), info.Command, info.Stream))
+}
+
+func TestTraceCallMatchesStartsWithEnds(t *testing.T) {
+	s := &spans{open: make(map[int]eventstore.CallStartInfo)}
+	c := embedded(t, eventstore.WithHooks(s))
+	ctx := context.WithValue(t.Context(), spanKey{}, "request")
+
+	pending := c.AppendAsync(ctx, "orders", eventstore.NoStream, numbered(1))
+	require.NoError(t, c.Ping(ctx))
+	_, err := pending.Wait(t.Context())
+	require.NoError(t, err)
+	for _, err := range c.ReadStream(ctx, "orders", eventstore.Start) {
+		require.NoError(t, err)
+	}
+	for _, err := range c.ReadAll(ctx, eventstore.Start) {
+		require.NoError(t, err)
+	}
+	_, err = c.Delete(ctx, "orders", eventstore.Any)
+	require.NoError(t, err)
+
+	require.Equal(t, []string{
+		`request>2 Ping ""`,
+		`request>1 WriteEvents "orders"`, // Wait reports the end of the call
+		`request>3 ReadStreamEventsForward "orders"`,
+		`request>4 ReadAllEventsForward "$all"`,
+		`request>5 ReadAllEventsForward "$all"`, // the empty page at the end
+		`request>6 ReadEvent "$$orders"`,
+		`request>7 DeleteStream "orders"`,
+	}, s.ended)
+	require.Equal(t, messages.WriteEvents, s.open[1].Command)
+	require.Equal(t, "orders", s.open[1].Stream)
+}
+
+// closing closes a client in one of its hooks.
+type closing struct {
+	client atomic.Pointer[eventstore.Client]
+	closed chan struct{}
+}
+
+func (c *closing) close() {
+	if client := c.client.Swap(nil); client != nil {
+		_ = client.Close()
+		close(c.closed)
+	}
+}
+
+type (
+	closeOnDial       struct{ *closing }
+	closeOnConnect    struct{ *closing }
+	closeOnDisconnect struct{ *closing }
+	closeOnRetry      struct{ *closing }
+	closeOnCallEnd    struct{ *closing }
+)
+
+func (c closeOnDial) OnDial(eventstore.DialInfo)                   { c.close() }
+func (c closeOnConnect) OnConnect(eventstore.ConnectInfo)          { c.close() }
+func (c closeOnDisconnect) OnDisconnect(eventstore.DisconnectInfo) { c.close() }
+func (c closeOnRetry) OnRetry(eventstore.RetryInfo)                { c.close() }
+func (c closeOnCallEnd) OnCallEnd(eventstore.CallEndInfo)          { c.close() }
+
+// Close returns in every function of the user that the client calls.
+func TestCloseInsideAHook(t *testing.T) {
+	for name, option := range map[string]func(c *closing) eventstore.Option{
+		"OnDial":       func(c *closing) eventstore.Option { return eventstore.WithHooks(closeOnDial{c}) },
+		"OnConnect":    func(c *closing) eventstore.Option { return eventstore.WithHooks(closeOnConnect{c}) },
+		"OnDisconnect": func(c *closing) eventstore.Option { return eventstore.WithHooks(closeOnDisconnect{c}) },
+		"OnRetry":      func(c *closing) eventstore.Option { return eventstore.WithHooks(closeOnRetry{c}) },
+		"OnCallEnd":    func(c *closing) eventstore.Option { return eventstore.WithHooks(closeOnCallEnd{c}) },
+		"WithCredentialsFunc": func(c *closing) eventstore.Option {
+			return eventstore.WithCredentialsFunc(func(context.Context) (user, password string, err error) {
+				c.close()
+				return "admin", "changeit", nil
+			})
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				network := scripted.Listen(t, scripted.Identified(func(p *scripted.Peer) {
+					if p.Number > 1 { // the first connection ends with the first request, which is then sent again
+						alive(p, func(f messages.Frame) bool {
+							p.Send(messages.Pong, f.ID, "")
+							return true
+						})
+						return
+					}
+					p.Want(messages.Ping)
+				}))
+				c := &closing{closed: make(chan struct{})}
+				client, err := eventstore.Connect(t.Context(), "tcp://server", eventstore.WithDialer(network.Dial), option(c))
+				require.NoError(t, err)
+				c.client.Store(client)
+				ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+				defer cancel()
+				_ = client.Ping(ctx)
+				select {
+				case <-c.closed:
+				case <-time.After(time.Minute):
+					t.Fatal("Close does not return")
+				}
+			})
+		})
+	}
+}
+
+type closeOnCallStart struct{ *closing }
+
+func (c closeOnCallStart) OnCallStart(eventstore.CallStartInfo) { c.close() }
+
+// After a lost reply, the client looks for the append with calls of its own, on a goroutine that Close waits for.
+func TestCloseInsideAHookForACallOfTheClient(t *testing.T) {
+	for _, hook := range []func(*closing) eventstore.Hook{
+		func(c *closing) eventstore.Hook { return closeOnCallStart{c} },
+		func(c *closing) eventstore.Hook { return closeOnCallEnd{c} },
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			c := &closing{closed: make(chan struct{})}
+			var client *eventstore.Client
+			network := scripted.Listen(t, scripted.Identified(func(p *scripted.Peer) {
+				if p.Number > 1 {
+					alive(p, func(messages.Frame) bool { return true })
+					return
+				}
+				p.Want(messages.WriteEvents)
+				c.client.Store(client)
+			}))
+			var err error
+			client, err = eventstore.Connect(t.Context(), "tcp://server", eventstore.WithDialer(network.Dial), eventstore.WithHooks(hook(c)))
+			require.NoError(t, err)
+			_, err = client.Append(t.Context(), "s", eventstore.Any, numbered(1))
+			require.ErrorIs(t, err, eventstore.ErrClosed)
+			select {
+			case <-c.closed:
+			case <-time.After(time.Minute):
+				t.Fatal("Close does not return")
+			}
+		})
+	}
 }

@@ -2,7 +2,9 @@ package client_test
 
 import (
 	"context"
+	"encoding/json"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -14,6 +16,103 @@ import (
 	"github.com/goeventstore/eventstore/eventstoretest"
 	"github.com/goeventstore/eventstore/messages"
 )
+
+func TestBlindMetadataUncoversOnlyWhatTheCallerHasSeen(t *testing.T) {
+	const covered = `{"$tb":2,"$acl":{"$r":"hr"}}`
+	type metadata = eventstore.StreamMetadata
+	uncovered := func(m metadata) metadata {
+		m.TruncateBefore = 0
+		m.ACL = nil
+		m.MaxCount = 9
+		return m
+	}
+
+	onGuardedServers(t, func(t *testing.T, g *guarded) {
+		g.fill("template", `{"$maxCount":9}`)
+		for stream, tt := range map[string]struct {
+			expected eventstore.ExpectedVersion
+			change   func(stored metadata) metadata
+			want     string
+		}{
+			"Any":                             {eventstore.Any, func(metadata) metadata { return metadata{MaxCount: 9} }, `{"$maxCount":9,"$tb":2,"$acl":{"$r":"hr"}}`},
+			"StreamExists":                    {eventstore.StreamExists, func(metadata) metadata { return metadata{MaxCount: 9} }, `{"$maxCount":9,"$tb":2,"$acl":{"$r":"hr"}}`},
+			"another ACL":                     {eventstore.Any, func(metadata) metadata { return metadata{ACL: &eventstore.ACL{}} }, `{"$tb":2,"$acl":{}}`},
+			"another stream":                  {eventstore.Any, func(metadata) metadata { return g.metadata("template") }, `{"$maxCount":9,"$tb":2,"$acl":{"$r":"hr"}}`},
+			"a changed read":                  {eventstore.Any, uncovered, `{"$maxCount":9}`},
+			"an emptied read":                 {eventstore.Any, func(m metadata) metadata { return metadata{Raw: m.Raw} }, `{}`},
+			"a zero value at a named version": {0, func(metadata) metadata { return metadata{} }, `{}`},
+			"a named version":                 {0, func(metadata) metadata { return metadata{MaxCount: 9} }, `{"$maxCount":9}`},
+		} {
+			g.fill(stream, covered)
+			_, err := g.SetMetadata(t.Context(), stream, tt.expected, tt.change(g.metadata(stream)))
+			require.NoError(t, err, stream)
+			require.JSONEq(t, tt.want, string(g.metadata(stream).Raw), stream)
+		}
+	})
+}
+
+func TestEmptyMetadataIsRefusedWhereItWouldUncoverEvents(t *testing.T) {
+	onGuardedServers(t, func(t *testing.T, g *guarded) {
+		for stored, isRefused := range map[string]bool{
+			`{"$tb":2}`:                    true,
+			`{"$acl":{"$r":"hr"}}`:         true,
+			`{"$acl":{"$r":"$all"}}`:       false,
+			`{"$maxAge":60}`:               false,
+			`{"$tb":2,"$maxCount":"many"}`: false, // servers ignore it
+		} {
+			for _, expected := range []eventstore.ExpectedVersion{eventstore.Any, eventstore.StreamExists} {
+				g.fill(stored, stored)
+				empty := eventstore.StreamMetadata{Custom: map[string]json.RawMessage{}}
+
+				_, err := g.SetMetadata(t.Context(), stored, expected, empty)
+
+				if isRefused {
+					require.ErrorIs(t, err, eventstore.ErrArgument, stored)
+					require.Equal(t, stored, string(g.metadata(stored).Raw))
+					continue
+				}
+				require.NoError(t, err, stored)
+				require.Equal(t, "{}", string(g.metadata(stored).Raw))
+			}
+		}
+	})
+}
+
+func TestARetentionAtEachStartBringsNoDeletedEventBack(t *testing.T) {
+	onGuardedServers(t, func(t *testing.T, g *guarded) {
+		g.fill("cart", `{}`)
+		_, err := g.Delete(t.Context(), "cart", eventstore.Any)
+		require.NoError(t, err)
+
+		for range 3 {
+			_, err = g.SetMetadata(t.Context(), "cart", eventstore.Any, eventstore.StreamMetadata{MaxCount: 9})
+			require.NoError(t, err)
+			require.Empty(t, visible(t, g.Client, "cart"))
+		}
+	})
+}
+
+func TestBlindMetadataUndoesNoConcurrentProtection(t *testing.T) {
+	onGuardedServers(t, func(t *testing.T, g *guarded) {
+		var isDelayed atomic.Bool
+		g.srv.Intercept(func(f *eventstoretest.Frame) eventstoretest.Fault {
+			if f.Command == messages.WriteEvents && !isDelayed.Swap(true) {
+				return eventstoretest.Delay(time.Second)
+			}
+			return eventstoretest.Pass
+		})
+		operator := g.srv.Client(t)
+		time.AfterFunc(time.Second/2, func() {
+			_, err := operator.SetRawMetadata(t.Context(), "salary", eventstore.Any, []byte(`{"$acl":{"$r":"hr"}}`))
+			assert.NoError(t, err)
+		})
+
+		_, err := g.SetMetadata(t.Context(), "salary", eventstore.Any, eventstore.StreamMetadata{MaxCount: 9})
+
+		require.NoError(t, err)
+		require.JSONEq(t, `{"$maxCount":9,"$acl":{"$r":"hr"}}`, string(g.metadata("salary").Raw))
+	})
+}
 
 func TestABlindWriteThatChangesNothingStoresNothing(t *testing.T) {
 	onGuardedServers(t, func(t *testing.T, g *guarded) {

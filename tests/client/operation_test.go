@@ -6,7 +6,6 @@ import (
 	"slices"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -33,8 +32,6 @@ type publicCall struct {
 	only string // the protocol that it needs, if any
 	do   func(context.Context, *stage) error
 }
-
-func errorOf[T any](_ T, err error) error { return err }
 
 func firstError(events func(func(eventstore.ResolvedEvent, error) bool)) error {
 	for _, err := range events {
@@ -138,14 +135,6 @@ func TestTheTableHasEveryPublicCall(t *testing.T) {
 		}
 	}
 }
-
-// requestHook calls a function before each request of a client, with the number of that request.
-type requestHook struct {
-	count  atomic.Int64
-	before func(request int64)
-}
-
-func (h *requestHook) OnCallStart(eventstore.CallStartInfo) { h.before(h.count.Add(1)) }
 
 // forEachPublicCall runs test with each protocol that a call has. connect sets a new stage, whose client has room for
 // one call and one byte.

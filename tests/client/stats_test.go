@@ -13,6 +13,15 @@ import (
 	"github.com/goeventstore/eventstore/eventstoretest"
 )
 
+// requireNoDecrease returns now.
+func requireNoDecrease(t *testing.T, before, now eventstore.Stats) eventstore.Stats {
+	t.Helper()
+	require.GreaterOrEqual(t, now.Sent, before.Sent)
+	require.GreaterOrEqual(t, now.Received, before.Received)
+	require.GreaterOrEqual(t, now.LateFrames, before.LateFrames)
+	return now
+}
+
 func TestTheCountersOfStatsNeverDecrease(t *testing.T) {
 	for name, opts := range map[string][]eventstoretest.Option{
 		"TCP":  {eventstoretest.InMemory()},
@@ -43,15 +52,6 @@ func TestTheCountersOfStatsNeverDecrease(t *testing.T) {
 			})
 		})
 	}
-}
-
-// requireNoDecrease returns now.
-func requireNoDecrease(t *testing.T, before, now eventstore.Stats) eventstore.Stats {
-	t.Helper()
-	require.GreaterOrEqual(t, now.Sent, before.Sent)
-	require.GreaterOrEqual(t, now.Received, before.Received)
-	require.GreaterOrEqual(t, now.LateFrames, before.LateFrames)
-	return now
 }
 
 type heartbeatCount struct{ atomic.Int64 }

@@ -1,22 +1,19 @@
 package client_test
 
 import (
+	"bytes"
 	"context"
-	"errors"
+	"fmt"
 	"log/slog"
-	"net"
-	"net/http"
-	"net/http/httptest"
+	"maps"
 	"strings"
-	"syscall"
 	"testing"
-	"testing/synctest"
-	"time"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/goeventstore/eventstore"
-	"github.com/goeventstore/eventstore/internal/testkit/memnet"
+	"github.com/goeventstore/eventstore/internal/testkit/mistyped"
+	"github.com/goeventstore/eventstore/server"
 )
 
 func TestParseTarget(t *testing.T) {
@@ -123,116 +120,113 @@ func TestInvalidTargets(t *testing.T) {
 	}
 }
 
-// The errors of mistyped targets do not contain the password, wherever it is in the text.
-func TestMistypedTargetsDoNotShowThePassword(t *testing.T) {
+// FuzzParseTarget checks that any target is either an error, or is shown without its password. The shown text must be
+// the same target.
+func FuzzParseTarget(f *testing.F) {
 	for _, s := range []string{
-		"tcp//admin:s3cret@node", "tcp:/admin:s3cret@node", "tcp:///admin:s3cret@node", "tcp://admin:s3cret@node:1113x",
-		"tcp\uff1a//admin:s3cret@node", "admin:s3cret@node", "tcp://admin:s3cret@", "tcp://admin:s3cret@node/x",
-		"tcp://admin:7/s3cret@node", "tcp://admin:/s3cret@node:1113", "tcp://admin:7?s3cret@node", "tcp://admin:7#s3cret@node",
-		"tcp://admin:%s3cret@node", "tcp://admin:a@b/s3cret@node", "tcp://admin:a s3cret@node", "tls://admin:[s3cret@node",
-		"discover://admin:7/s3cret@name", "gossip://admin:7/s3cret@a:2113,b:2113", "gossip://admin:1,2/s3cret@a,b",
-		"GossipSeeds=admin:s3cret@a:2113,b:2113", "GossipSeeds=http://admin:s3cret@a:2113,http://b:2113",
-		"ClusterDns=admin:s3cret@cluster", "ConnectTo=tcp://node; admin:s3cret=x", "ConnectTo=tcp://admin:7/s3cret@node",
-		"ConnectTo=tcp://node;DefaultUserCredentials=s3cret",
+		"tcp://admin:changeit@127.0.0.1:1113", "tls://[::1]:1", "tcp://a:b@c:d@e", "tcp://:1", "http://x", "%", "tcp://u:p%zz@h",
+		"tcp://h?name=a%20b&timeout=1s", "discover://u:secretpassword@h?tls=true&tlsServerName=x", "gossip://u:p@a:1,[::1],c:2113/?gossip=http",
+		"gossip://a,,b", "gossip://a:1,u:p@b", "ConnectTo=tcp://admin:secretpassword@h:1; Heartbeat Timeout=5",
+		"GossipSeeds=a:1,b:2;NodePreference=Slave;UseSslConnection=true", "ClusterDns=h;GossipPort=1;DefaultUserCredentials=a:secretpassword",
+		"kurrentdb://u:secret/pass#word%@a:1, [::1],/?tls=0&tlsVerifyCert=false", "esdb+discover://u:secret?password@h?gossipTimeout=5&connectionName=a@b",
+		"kdb://h?userCertFile=c&userKeyFile=k&keepAliveInterval=-1&node_preference=random&dnsDiscover=true",
 	} {
-		_, err := eventstore.ParseTarget(s)
-		require.ErrorIs(t, err, eventstore.ErrArgument, s)
-		require.NotContains(t, err.Error(), "s3cret", s)
+		f.Add(s)
 	}
-}
-
-// Targets come from files, forms and environment variables.
-func TestTextAroundATargetIsIgnored(t *testing.T) {
-	const target = "tcp://admin:changeit@node:1113"
-	want, err := eventstore.ParseTarget(target)
-	require.NoError(t, err)
-	for _, s := range []string{target + "\n", target + "\r\n", " " + target + " ", "\ufeff" + target, `"` + target + `"`, "'" + target + "'\n", "\u00a0" + target} {
-		got, err := eventstore.ParseTarget(s)
-		require.NoError(t, err, "%q", s)
-		require.Equal(t, want, got, "%q", s)
-	}
-}
-
-func TestInvalidOptions(t *testing.T) {
-	for says, o := range map[string]eventstore.Option{
-		"WithTimeout must be positive, got 0s":             eventstore.WithTimeout(0),
-		"positive interval and timeout, got 0s and 1s":     eventstore.WithHeartbeat(0, time.Second),
-		"WithMaxAttempts must not be negative, got -1":     eventstore.WithMaxAttempts(-1),
-		"WithMaxInFlight must be at least 1, got 0":        eventstore.WithMaxInFlight(0),
-		"WithBackoff: the function is nil":                 eventstore.WithBackoff(nil),
-		"WithLogger: the logger is nil":                    eventstore.WithLogger(nil),
-		"an option is nil":                                 nil,
-		"the password is empty":                            eventstore.WithCredentials("admin", ""),
-		"the login has 300 bytes":                          eventstore.WithCredentials(string(make([]byte, 300)), "x"),
-		"the login is empty":                               eventstore.WithCredentials("", "x"),
-		"the password has 256 bytes, but the limit is 255": eventstore.WithCredentials("ä", string(make([]byte, 256))),
-		"the password has 256 byte":                        eventstore.WithCredentials("a", string(make([]byte, 256))),
-	} {
-		_, err := eventstore.Connect(t.Context(), "tcp://127.0.0.1:1", o)
-		require.ErrorIs(t, err, eventstore.ErrArgument, says)
-		require.ErrorContains(t, err, says)
-	}
-}
-
-func TestConnectStopsAtAWrongPort(t *testing.T) {
-	web := httptest.NewServer(http.NotFoundHandler())
-	defer web.Close()
-	secure := httptest.NewUnstartedServer(http.NotFoundHandler())
-	secure.Config.ErrorLog = slog.NewLogLogger(slog.DiscardHandler, slog.LevelError) // the server logs the malformed request of the client
-	secure.StartTLS()
-	defer secure.Close()
-	for name, tt := range map[string]struct{ target, says string }{
-		"HTTP":              {"tcp://" + web.Listener.Addr().String(), "this port speaks HTTP"},
-		"TLS":               {"tcp://" + secure.Listener.Addr().String(), "TLS"},
-		"plain, not TLS":    {"tls://" + web.Listener.Addr().String(), "the server does not use TLS on this port"},
-		"a bad certificate": {"tls://" + secure.Listener.Addr().String(), "certificate is not accepted"},
-	} {
-		t.Run(name, func(t *testing.T) {
-			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-			defer cancel()
-			_, err := eventstore.Connect(ctx, tt.target, eventstore.WithTimeout(time.Minute))
-			require.ErrorIs(t, err, eventstore.ErrRefused)
-			require.ErrorContains(t, err, tt.says)
-			var op *eventstore.OpError
-			require.ErrorAs(t, err, &op)
-			require.Equal(t, 1, op.Attempts)
-			require.NotEmpty(t, op.Addr)
-		})
-	}
-}
-
-func TestConnectErrorNamesAddressAndCause(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		const addr = "127.0.0.1:1113"
-		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
-		defer cancel()
-		_, err := eventstore.Connect(ctx, "tcp://"+addr, eventstore.WithDialer(memnet.New().Dial))
-		require.ErrorIs(t, err, context.DeadlineExceeded)
-		require.ErrorContains(t, err, addr)
-		require.Regexp(t, `^connect to 127\.0\.0\.1:[0-9]+: connection refused; servers from 20.6 on .* EnableExternalTcp.* \([0-9]+ attempts in 1s\)$`, err.Error())
-		var op *eventstore.OpError
-		require.ErrorAs(t, err, &op)
-		require.Greater(t, op.Attempts, 1, "Connect tries until the context ends")
-	})
-}
-
-// The last attempt can end with the context. Its error is named only if it is another one.
-func TestConnectNamesEachCauseOnce(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		refused := &net.OpError{Op: "dial", Err: syscall.ECONNREFUSED}
-		for want, last := range map[string]error{"connection refused": refused, "no route": errors.New("no route")} {
-			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
-			attempts := 0
-			_, err := eventstore.Connect(ctx, "tcp://node", eventstore.WithDialer(func(ctx context.Context, _, _ string) (net.Conn, error) {
-				if attempts++; attempts == 1 {
-					return nil, refused
+	f.Fuzz(func(t *testing.T, s string) {
+		shows := func(text string) {
+			t.Helper()
+			if _, rest, ok := strings.Cut(s, "://"); ok {
+				if user, host, ok := strings.Cut(rest, "@"); ok {
+					if _, password, ok := strings.Cut(user, ":"); ok && len(password) > 8 && !strings.Contains(user[:len(user)-len(password)]+host, password) {
+						require.NotContains(t, text, password)
+					}
 				}
-				<-ctx.Done()
-				return nil, last
-			}))
-			cancel()
-			require.Equal(t, 1, strings.Count(err.Error(), "connection refused"), "%v", err)
-			require.ErrorContains(t, err, want)
+			}
 		}
+		target, err := eventstore.ParseTarget(s)
+		if err != nil {
+			require.ErrorIs(t, err, eventstore.ErrArgument)
+			return
+		}
+		require.NotEmpty(t, target.Addr)
+		shows(target.String())
+		again, err := eventstore.ParseTarget(target.String())
+		require.NoError(t, err, target.String())
+		require.Equal(t, target.Addr, again.Addr)
+		require.Equal(t, target.Scheme, again.Scheme)
+		require.Equal(t, target.TLS, again.TLS)
+		require.Equal(t, target.String(), again.String())
+		require.True(t, maps.Equal(target.Settings, again.Settings))
 	})
+}
+
+func TestATargetIsPrintedWithoutItsPassword(t *testing.T) {
+	const whole = "tcp://admin:zqxwvk@node"
+	for _, target := range []eventstore.Target{
+		{Scheme: "tcp", User: "admin", Password: "zqxwvk"},
+		{Scheme: whole},
+		{Scheme: "tcp", Addr: whole},
+		{Scheme: "kurrentdb", Addr: "a:1,admin:zqxwvk"},
+		{Scheme: "tcp", Addr: "node", Settings: map[string]string{"password": "zqxwvk"}},
+	} {
+		var out bytes.Buffer
+		_, err := eventstore.ConnectTarget(t.Context(), target, withoutHosts(&out)...)
+		require.ErrorIs(t, err, eventstore.ErrArgument)
+		slog.New(slog.NewJSONHandler(&out, nil)).InfoContext(t.Context(), "target", slog.Any("target", target))
+		require.NotRegexp(t, mistyped.Password, fmt.Sprintf("%v %+[1]v %#[1]v %v %s", target, err, &out))
+	}
+}
+
+func TestATargetCanBeChangedBeforeConnecting(t *testing.T) {
+	srv, err := server.Start(server.Config{})
+	require.NoError(t, err)
+	defer func() { _ = srv.Close() }()
+	ctx := t.Context()
+
+	target, err := eventstore.ParseTarget("tcp://admin:wrong@node?readOnly=true&failFast=true")
+	require.NoError(t, err)
+	there, err := eventstore.ParseTarget(srv.URL())
+	require.NoError(t, err)
+	target.Addr, target.Password = there.Addr, "changeit"
+	target.Settings["authenticate"] = "true"
+	c, err := eventstore.ConnectTarget(ctx, target)
+	require.NoError(t, err)
+	_, err = c.Append(ctx, "s", eventstore.Any, numbered(1))
+	require.ErrorIs(t, err, eventstore.ErrReadOnly)
+	require.NoError(t, c.Close())
+
+	c, err = eventstore.ConnectTarget(ctx, target, eventstore.WithoutReadOnly(), eventstore.WithoutFailFast())
+	require.NoError(t, err)
+	_, err = c.Append(ctx, "s", eventstore.Any, numbered(1))
+	require.NoError(t, err)
+	require.NoError(t, c.Close())
+
+	target.Password = "wrong"
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	c, err = eventstore.ConnectTarget(ctx, target, eventstore.WithoutAuthenticate())
+	require.NoError(t, err, "Connect does not check the credentials")
+	require.NoError(t, c.Close())
+}
+
+func TestConnectTargetChecksTheTarget(t *testing.T) {
+	for _, c := range []struct {
+		target eventstore.Target
+		says   string
+	}{
+		{eventstore.Target{}, `unknown scheme ""`},
+		{eventstore.Target{Scheme: "http", Addr: "a:1"}, `unknown scheme "http"`},
+		{eventstore.Target{Scheme: "tcp"}, "the host is missing"},
+		{eventstore.Target{Scheme: "tcp", Addr: "a:0"}, `port must be 1 to 65535, got "0"`},
+		{eventstore.Target{Scheme: "tcp", Addr: "a:1,b:1"}, "want host:port"},
+		{eventstore.Target{Scheme: "tcp", Addr: "a:1", Settings: map[string]string{"timeout": "soon"}}, "key timeout=soon"},
+		{eventstore.Target{Scheme: "tcp", Addr: "a:1", Settings: map[string]string{"timeuot": "1s"}}, `did you mean "timeout"`},
+		{eventstore.Target{Scheme: "tcp", Addr: "a:1", Settings: map[string]string{"gossip": "http"}}, "key gossip"},
+		{eventstore.Target{Scheme: "tls", Addr: "a:1", Settings: map[string]string{"tls": "false"}}, "contradicts"},
+	} {
+		_, err := eventstore.ConnectTarget(t.Context(), c.target)
+		require.ErrorIs(t, err, eventstore.ErrArgument, "%+v", c.target)
+		require.ErrorContains(t, err, c.says)
+	}
 }

@@ -12,6 +12,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -19,11 +20,72 @@ import (
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/admin"
 	"github.com/goeventstore/eventstore/eventstoretest"
+	"github.com/goeventstore/eventstore/internal/testkit/memnet"
 	"github.com/goeventstore/eventstore/messages"
 	"github.com/goeventstore/eventstore/persistent"
 	"github.com/goeventstore/eventstore/server"
 	"github.com/goeventstore/eventstore/subscription"
 )
+
+// startTokenServer returns the address of a server that takes the token "valid" for the administrator, and refuses all
+// other logins.
+func startTokenServer(t *testing.T) string {
+	t.Helper()
+	srv, err := server.Start(server.Config{Dialect: plain261()})
+	require.NoError(t, err)
+	t.Cleanup(func() { require.NoError(t, srv.Close()) })
+	var h2c http.Protocols
+	h2c.SetUnencryptedHTTP2(true)
+	transport := &http.Transport{Protocols: &h2c}
+	t.Cleanup(transport.CloseIdleConnections)
+	proxy := &httputil.ReverseProxy{Transport: transport, FlushInterval: -1, Rewrite: func(r *httputil.ProxyRequest) {
+		r.SetURL(&url.URL{Scheme: "http", Host: hostOf(srv.HTTPURL())})
+		if r.In.Header.Get("Authorization") != "" {
+			r.Out.SetBasicAuth("admin", "changeit")
+		}
+	}}
+	front := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if login := r.Header.Get("Authorization"); login != "" && login != "Bearer valid" {
+			w.WriteHeader(http.StatusUnauthorized)
+			return
+		}
+		proxy.ServeHTTP(w, r)
+	}))
+	front.Config.Protocols = &h2c
+	front.Start()
+	t.Cleanup(front.Close)
+	return hostOf(front.URL)
+}
+
+func TestATokenReplacesThePassword(t *testing.T) {
+	node := startTokenServer(t) + "?tls=false"
+	var token atomic.Value
+	token.Store("valid")
+	withToken := eventstore.WithTokenFunc(func(context.Context) (string, error) { return token.Load().(string), nil })
+	appendThrough(t, "kurrentdb://admin:changeit@"+node, withToken)
+
+	c, err := eventstore.Connect(t.Context(), "kurrentdb://"+node+"&authenticate=true", withToken)
+	require.NoError(t, err)
+	defer func() { require.NoError(t, c.Close()) }()
+	token.Store("expired")
+	_, err = c.LastEvent(t.Context(), "orders")
+	require.ErrorIs(t, err, eventstore.ErrNotAuthenticated)
+	token.Store("")
+	_, err = c.LastEvent(t.Context(), "orders")
+	require.ErrorContains(t, err, "WithTokenFunc: want a token")
+	token.Store("valid")
+	_, err = c.LastEvent(t.Context(), "orders")
+	require.NoError(t, err)
+}
+
+func TestATokenNeedsGRPCAndTLS(t *testing.T) {
+	withToken := eventstore.WithTokenFunc(func(context.Context) (string, error) { return "t", nil })
+	for target, says := range map[string]string{"tls://node": "requires a gRPC connection string", "kurrentdb://node?tls=false": "use TLS"} {
+		_, err := eventstore.Connect(t.Context(), target, withToken, eventstore.WithDialer(memnet.New().Dial))
+		require.ErrorIs(t, err, eventstore.ErrArgument)
+		require.ErrorContains(t, err, says)
+	}
+}
 
 // tokenServer is a server that takes each token that begins with "good" for the administrator, and refuses other logins.
 // It is also the log of its clients.

@@ -66,15 +66,6 @@ func deletedAndRecreated(g *guarded) {
 	require.True(g.t, eventstore.MaybeApplied(err))
 }
 
-// onWriteEnd is a hook that is called after each append.
-type onWriteEnd func()
-
-func (f onWriteEnd) OnCallEnd(info eventstore.CallEndInfo) {
-	if info.Command == messages.WriteEvents {
-		f()
-	}
-}
-
 func TestTheStoredFormOfAnUnfinishedUndelete(t *testing.T) {
 	const stored = `{"unfinishedUndelete":3,"$tb":3}`
 
