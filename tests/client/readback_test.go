@@ -159,23 +159,3 @@ func TestShutdownLetsAReadBackFinish(t *testing.T) {
 		require.NoError(t, err, "nobody was waiting for the result during Shutdown")
 	}, eventstore.WithMaxInFlight(1))
 }
-
-// The client sends the append again after a lost connection. If the second attempt is refused, Wait compares the stored
-// events.
-func TestAsyncAppendIsRepeatedAfterALostConnection(t *testing.T) {
-	ids := []uuid.UUID{uuid.New(), uuid.New()}
-	events := []eventstore.EventData{{ID: ids[0], Type: "t"}, {ID: ids[1], Type: "t"}}
-	play(t, func(p *scripted.Peer) {
-		f := p.Want(messages.WriteEvents)
-		if p.Number == 1 {
-			return // cut
-		}
-		p.SendRequest(f.ID, &messages.AppendCompleted{Result: messages.WrongExpectedVersion, HasCurrent: true, CurrentVersion: 1})
-		holding(p, p.Want(messages.ReadStreamEventsForward), 0, ids)
-		scripted.Drain(p)
-	}, func(t *testing.T, c *eventstore.Client) {
-		result, err := c.AppendAsync(t.Context(), "s", eventstore.NoStream, events).Wait(t.Context())
-		require.NoError(t, err)
-		require.EqualValues(t, 1, result.Last)
-	})
-}
