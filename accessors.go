@@ -18,8 +18,15 @@ func init() {
 	accessors.HaveSameCredentials = haveSameCredentials
 	accessors.NewPager = newPager
 	accessors.ParseHTTPSide = parseHTTPSide
+	accessors.WithoutLazyConnect = option(func(o *options) { o.LazyConnect = false })
+
 	accessors.FilterMessage = filterMessage
+	accessors.IsCategory = func(f Filter) bool { return f.category && f.err == nil }
+	accessors.IsSameFilter = func(f, g Filter) bool { return f.equals(&g) }
+
 	accessors.LendEvent = lendEvent
+	accessors.CutNote = cutNote
+	accessors.AddNote = addNote
 }
 
 func (c *Client) session(opts ...CallOption) transport.Session {
@@ -61,4 +68,15 @@ func lendEvent(r *messages.ResolvedEvent, memory *[2]Event) (e ResolvedEvent) {
 	s := slab{events: memory[:0]}
 	s.decode(r, &e)
 	return e
+}
+
+func cutNote(c Checkpoint) (Checkpoint, string) {
+	note := c.note
+	c.note = ""
+	return c, note
+}
+
+func addNote(c Checkpoint, note string) Checkpoint {
+	c.note += note
+	return c
 }

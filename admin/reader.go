@@ -14,6 +14,7 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/app/groupconfig"
+	"github.com/goeventstore/eventstore/internal/app/private"
 	"github.com/goeventstore/eventstore/internal/client/target"
 )
 
@@ -64,9 +65,8 @@ func connector(
 		quiet := eventstore.WithLogger(slog.New(slog.DiscardHandler))
 		// Connect now, even if the application asked for lazy connections. Otherwise an unreachable port would go
 		// unnoticed, and reads would block until their context is done.
-		isLazy := func(o eventstore.Option) bool { return o == eventstore.WithLazyConnect() }
-		eager := slices.DeleteFunc(slices.Concat(opts, more), isLazy)
-		return eventstore.ConnectTarget(ctx, t, append(eager, eventstore.WithDialer(dial), quiet)...)
+		own := []eventstore.Option{private.WithoutLazyConnect, eventstore.WithDialer(dial), quiet}
+		return eventstore.ConnectTarget(ctx, t, slices.Concat(opts, more, own)...)
 	}
 }
 

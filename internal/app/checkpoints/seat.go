@@ -2,8 +2,10 @@ package checkpoints
 
 import (
 	"encoding/json"
+	"strings"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/app/private"
 )
 
 // Seat is a membership record: what one instance of a partitioned listener tells the other instances. It is stored as
@@ -44,13 +46,14 @@ const (
 // Encode returns the record as a checkpoint for a store. write counts how often the record has been written.
 func (s *Seat) Encode(write int64) eventstore.Checkpoint {
 	text, _ := json.Marshal(s) //nolint:errchkjson // it has only numbers and strings
-	return withSuffix(eventstore.At(write), tagWord+string(text))
+	return private.AddNote(eventstore.At(write), tagWord+string(text))
 }
 
 // DecodeSeat parses a membership record leniently, because the record is only a hint. It ignores unknown keys, and
 // returns a vacant record for any other kind of checkpoint.
 func DecodeSeat(stored eventstore.Checkpoint) (s Seat) {
-	_, _, tag := cutSuffix(stored)
+	_, suffix := private.CutNote(stored)
+	_, tag, _ := strings.Cut(suffix, tagWord)
 	_ = json.Unmarshal([]byte(tag), &s)
 	return s
 }

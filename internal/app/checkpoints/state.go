@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/app/private"
 )
 
 // ErrInvalid means that a stored value is not a checkpoint. Put a description of the value before the error's text.
@@ -93,18 +94,19 @@ func (s State) Encode() eventstore.Checkpoint {
 	if len(tags) > 0 {
 		suffix += tagWord + strings.Join(tags, tagSeparator)
 	}
-	return withSuffix(s.At, suffix)
+	return private.AddNote(s.At, suffix)
 }
 
 // Decode accepts only what Encode writes for a state that is not partial. Its error matches ErrInvalid, and comes with
 // the parts that it has understood, so that a reset can replace the state.
 func Decode(stored eventstore.Checkpoint) (State, error) {
-	at, held, tag := cutSuffix(stored)
-	if at == stored {
+	at, suffix := private.CutNote(stored)
+	if suffix == "" {
 		return State{At: at}, nil
 	}
 
-	s := State{At: at, Held: parseHeld(held), Epoch: parseEpoch(tag)}
+	held, tag, _ := strings.Cut(suffix, tagWord)
+	s := State{At: at, Held: parseHeld(strings.TrimPrefix(held, heldWord)), Epoch: parseEpoch(tag)}
 	s.Layout, s.Round = parseLayout(tag)
 	for _, kind := range []KeyKind{DefaultKey, OwnKey} {
 		if s.Layout.IsSplit() && strings.Contains(tag, tagSeparator+string(kind)) {
@@ -122,7 +124,7 @@ func Decode(stored eventstore.Checkpoint) (State, error) {
 
 // WithoutSuffix returns only the position of a checkpoint that may come from a store.
 func WithoutSuffix(stored eventstore.Checkpoint) eventstore.Checkpoint {
-	at, _, _ := cutSuffix(stored)
+	at, _ := private.CutNote(stored)
 	return at
 }
 
@@ -181,23 +183,4 @@ func parseLayout(tag string) (in Layout, round int) {
 		return Layout{}, 0
 	}
 	return in, max(round, 0)
-}
-
-// cutSuffix splits a checkpoint such as "after 5 held 17 with epoch 2" into "after 5", "17" and "epoch 2". See State.
-func cutSuffix(stored eventstore.Checkpoint) (at eventstore.Checkpoint, held, tag string) {
-	rest, tag, _ := strings.Cut(stored.String(), tagWord)
-	position, held, _ := strings.Cut(rest, heldWord)
-	at = stored
-	// Parsing fails only if the checkpoint holds an invalid, negative number, as in "at -5". Such a checkpoint never
-	// has a suffix to remove, so we can ignore the error.
-	_ = at.UnmarshalText([]byte(position))
-	return at, held, tag
-}
-
-// withSuffix adds a suffix, such as " with epoch 2", to a checkpoint's text. UnmarshalText must accept the result.
-func withSuffix(at eventstore.Checkpoint, suffix string) eventstore.Checkpoint {
-	if suffix != "" {
-		_ = at.UnmarshalText([]byte(at.String() + suffix))
-	}
-	return at
 }

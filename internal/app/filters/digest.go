@@ -62,7 +62,7 @@ func partsOf(f *eventstore.Filter) (kind string, texts []string) {
 	switch {
 	case m.GetType() == pb.Filter_Regex || index.Of(m) != "":
 		return ofWhole, append(texts, m.GetContext().String(), m.GetType().String())
-	case CategoriesOf(f) != nil:
+	case private.IsCategory(*f):
 		return ofCategories, texts
 	case m.GetContext() == pb.Filter_EventType:
 		return ofTypes, texts

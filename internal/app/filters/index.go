@@ -3,7 +3,6 @@ package filters
 import (
 	"context"
 	"iter"
-	"reflect"
 	"slices"
 	"strings"
 
@@ -14,17 +13,14 @@ import (
 
 // CategoriesOf returns the names of a filter from eventstore.Category, or nil for any other filter. f may be nil.
 func CategoriesOf(f *eventstore.Filter) []string {
-	if f == nil {
+	if f == nil || !private.IsCategory(*f) {
 		return nil
-	}
-	m, _ := private.FilterMessage(*f) // nil if the filter is not valid
-	var names []string
-	for _, prefix := range m.GetData() {
-		names = append(names, strings.TrimSuffix(prefix, "-"))
 	}
 
-	if names == nil || !reflect.DeepEqual(*f, eventstore.Category(names[0]).Or(names[1:]...)) {
-		return nil
+	m, _ := private.FilterMessage(*f)
+	names := m.GetData()
+	for i, prefix := range names {
+		names[i] = strings.TrimSuffix(prefix, "-")
 	}
 	return names
 }

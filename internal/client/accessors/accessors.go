@@ -10,8 +10,9 @@ import (
 
 // The root package sets these functions, for package private.
 var (
-	Session, HaveSameCredentials, NewPager, ParseHTTPSide any
-	FilterMessage, LendEvent                              any
+	Session, HaveSameCredentials, NewPager, ParseHTTPSide, WithoutLazyConnect any
+	FilterMessage, IsCategory, IsSameFilter                                   any
+	LendEvent, CutNote, AddNote                                               any
 )
 
 // Subscribe is set by package subscription, for package subscribe.
