@@ -155,7 +155,8 @@ func (h historyCheck) readPosition(
 	ctx context.Context, at Checkpoint, opts []ReadOption,
 ) (page Page, rejection *ServerError, err error) {
 	page, failure := h.c.ReadPage(ctx, AllStreams, at, 1, opts...)
-	if !errors.As(failure, &rejection) {
+	rejection, isRejected := errors.AsType[*ServerError](failure)
+	if !isRejected {
 		return page, nil, failure
 	}
 

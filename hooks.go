@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"github.com/goeventstore/eventstore/internal/base/workers"
-	"github.com/goeventstore/eventstore/internal/client/node"
 	"github.com/goeventstore/eventstore/internal/client/transport"
 	"github.com/goeventstore/eventstore/internal/protocol/tcpext"
 	"github.com/goeventstore/eventstore/messages"
@@ -151,7 +150,7 @@ type hooks struct {
 
 	// The goroutines that notice heartbeats, retries and late frames must not block. So they send a notification to
 	// this channel, and a separate goroutine calls the hooks.
-	queued  chan any           // nil if no hook needs these notifications
+	queued  chan func()        // nil if no hook needs these notifications
 	cancel  context.CancelFunc // stops the goroutine that calls the hooks
 	workers workers.Group      // waits for the goroutine that calls the hooks
 }
@@ -186,24 +185,13 @@ func add[T any](to *[]T, hook Hook) bool {
 // observer returns the callbacks through which the transport invokes the hooks. Those that run often, such as for every
 // call or heartbeat, are nil if no hook needs them, so that they cost nothing.
 func (h *hooks) observer(tls bool) transport.Observer {
-	o := transport.Observer{
-		Hooks: node.Hooks{
-			Dialed: func(addr string, took time.Duration, err error) {
-				for _, hook := range h.onDial {
-					hook.OnDial(DialInfo{Addr: addr, TLS: tls, Took: took, Err: err})
-				}
-			},
-		},
-		Connected: func(addr string) {
-			for _, hook := range h.onConnect {
-				hook.OnConnect(ConnectInfo{Addr: addr})
-			}
-		},
-		Disconnected: func(addr string, err error) {
-			for _, hook := range h.onDisconnect {
-				hook.OnDisconnect(DisconnectInfo{Addr: addr, Err: err})
-			}
-		},
+	var o transport.Observer
+	o.Dialed = func(addr string, took time.Duration, err error) {
+		notify(h.onDial, OnDial.OnDial, DialInfo{Addr: addr, TLS: tls, Took: took, Err: err})
+	}
+	o.Connected = func(addr string) { notify(h.onConnect, OnConnect.OnConnect, ConnectInfo{Addr: addr}) }
+	o.Disconnected = func(addr string, err error) {
+		notify(h.onDisconnect, OnDisconnect.OnDisconnect, DisconnectInfo{Addr: addr, Err: err})
 	}
 
 	if len(h.traceCall)+len(h.onCallStart)+len(h.onCallEnd) > 0 {
@@ -211,21 +199,23 @@ func (h *hooks) observer(tls bool) transport.Observer {
 		o.CallEnded = h.callEnded
 	}
 	if len(h.onHeartbeat) > 0 {
-		o.Heartbeat = func(addr string, roundTrip time.Duration) { h.queue(HeartbeatInfo{Addr: addr, RoundTrip: roundTrip}) }
+		o.Heartbeat = func(addr string, roundTrip time.Duration) {
+			h.queue(h.onHeartbeat, OnHeartbeat.OnHeartbeat, HeartbeatInfo{Addr: addr, RoundTrip: roundTrip})
+		}
 	}
 	if len(h.onRetry) > 0 {
 		o.Retried = func(command messages.Command, attempts int, after time.Duration, err error) {
-			h.queue(RetryInfo{Command: command, Attempt: attempts, After: after, Err: err})
+			h.queue(h.onRetry, OnRetry.OnRetry, RetryInfo{Command: command, Attempt: attempts, After: after, Err: err})
 		}
 	}
 	if len(h.onLateFrame) > 0 {
 		o.Late = func(addr string, command messages.Command, size int) {
-			h.queue(LateFrameInfo{Addr: addr, Command: command, Bytes: size})
+			h.queue(h.onLateFrame, OnLateFrame.OnLateFrame, LateFrameInfo{Addr: addr, Command: command, Bytes: size})
 		}
 	}
 
 	if o.Heartbeat != nil || o.Retried != nil || o.Late != nil {
-		h.queued = make(chan any, maxQueuedInfos)
+		h.queued = make(chan func(), maxQueuedInfos)
 	}
 	return o
 }
@@ -269,10 +259,17 @@ func (h *hooks) callEnded(ctx context.Context, r messages.Request, end transport
 	}
 }
 
-// queue passes a notification to the goroutine that calls the hooks, or drops it if the queue is full.
-func (h *hooks) queue(info any) {
+// notify calls a method of each hook.
+func notify[H, I any](hooks []H, method func(H, I), info I) {
+	for _, hook := range hooks {
+		method(hook, info)
+	}
+}
+
+// queue leaves a call of notify to the goroutine that calls the hooks, or drops it if the queue is full.
+func (h *hooks) queue[H, I any](hooks []H, method func(H, I), info I) {
 	select {
-	case h.queued <- info:
+	case h.queued <- func() { notify(hooks, method, info) }:
 	default:
 	}
 }
@@ -287,8 +284,8 @@ func (h *hooks) start(ctx context.Context) {
 	h.workers.Go(func() {
 		for {
 			select {
-			case info := <-h.queued:
-				h.workers.Call(func() { h.callQueued(info) })
+			case notification := <-h.queued:
+				h.workers.Call(notification)
 			case <-ctx.Done():
 				return
 			}
@@ -300,22 +297,5 @@ func (h *hooks) stop() {
 	if h.cancel != nil {
 		h.cancel()
 		h.workers.Wait()
-	}
-}
-
-func (h *hooks) callQueued(info any) {
-	switch info := info.(type) {
-	case HeartbeatInfo:
-		for _, hook := range h.onHeartbeat {
-			hook.OnHeartbeat(info)
-		}
-	case RetryInfo:
-		for _, hook := range h.onRetry {
-			hook.OnRetry(info)
-		}
-	case LateFrameInfo:
-		for _, hook := range h.onLateFrame {
-			hook.OnLateFrame(info)
-		}
 	}
 }

@@ -7,6 +7,7 @@ import (
 
 	"github.com/goeventstore/eventstore/internal/base/pause"
 	"github.com/goeventstore/eventstore/internal/client/transport"
+	"github.com/goeventstore/eventstore/messages"
 )
 
 // operation is one call of a public method, from its first request to its last. Shutdown waits for it as a whole, it
@@ -22,6 +23,12 @@ type operation struct {
 
 	slot slotKind
 	size int64 // the bytes of the events of a writeSlot
+}
+
+// parent is what a step inherits from its operation. Only this file decides that.
+type parent struct {
+	isAdmitted bool // Shutdown waits for the operation, so the step goes on meanwhile
+	hasSlot    bool // the step takes no slot of its own
 }
 
 // slotKind says how an operation counts against the client's limits.
@@ -89,19 +96,19 @@ func (op *operation) begin(ctx context.Context) error {
 		return pause.ContextError(ctx, nil)
 	}
 
-	if !op.options.admitted && !t.Admit() {
+	if !op.options.parent.isAdmitted && !t.Admit() {
 		return ErrClosed
 	}
 
 	var err error
 	switch op.slot {
 	case plainSlot:
-		err = t.Enter(ctx, op.options.nested)
+		err = t.Enter(ctx, op.options.parent.hasSlot)
 	case writeSlot:
-		err = t.EnterWrite(ctx, op.options.credentials, op.size, op.options.nested)
+		err = t.EnterWrite(ctx, op.options.credentials, op.size, op.options.parent.hasSlot)
 	case slotPerStep:
 	}
-	if err != nil && !op.options.admitted {
+	if err != nil && !op.options.parent.isAdmitted {
 		t.Dismiss()
 	}
 	return err
@@ -112,13 +119,13 @@ func (op *operation) end() {
 	t := op.transport
 	switch op.slot {
 	case plainSlot:
-		t.Leave(op.options.nested)
+		t.Leave(op.options.parent.hasSlot)
 	case writeSlot:
-		t.LeaveWrite(op.size, op.options.nested)
+		t.LeaveWrite(op.size, op.options.parent.hasSlot)
 	case slotPerStep:
 	}
 
-	if !op.options.admitted {
+	if !op.options.parent.isAdmitted {
 		t.Dismiss()
 	}
 }
@@ -126,9 +133,21 @@ func (op *operation) end() {
 // stepOptions returns the options for the steps of the operation.
 func (op *operation) stepOptions() callOptions {
 	o := op.options
-	o.admitted = true
-	o.nested = o.nested || op.slot != slotPerStep
+	o.parent.isAdmitted = true
+	o.parent.hasSlot = o.parent.hasSlot || op.slot != slotPerStep
 	return o
+}
+
+// step returns a step of the operation that sends a request itself, instead of calling a public method.
+func (op operation) step() operation {
+	op.options = op.stepOptions()
+	op.slot = plainSlot
+	return op
+}
+
+// stepOf returns the options for a read that belongs to an append. The transport asks for such reads.
+func stepOf(m *messages.Append, credentials []byte) callOptions {
+	return callOptions{credentials: credentials, anyNode: !m.RequireLeader, parent: parent{isAdmitted: true, hasSlot: true}}
 }
 
 // fail returns err as the error of the operation, or nil for nil.

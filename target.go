@@ -1,7 +1,6 @@
 package eventstore
 
 import (
-	"errors"
 	"fmt"
 	"log/slog"
 
@@ -73,15 +72,3 @@ func (t Target) GoString() string { return fmt.Sprintf("eventstore.Target(%q)", 
 // LogValue implements [slog.LogValuer], so that a JSON handler hides the password of a Target that is the value of an
 // attribute.
 func (t Target) LogValue() slog.Value { return slog.StringValue(t.String()) }
-
-// hideUnknownHost keeps a password out of a "host not found" error, and returns err. In a mistyped connection string
-// such as tcp://admin:p@ssword, part of the password is taken for the host.
-func hideUnknownHost(connString string, err error) error {
-	if opErr, ok := errors.AsType[*OpError](err); ok {
-		if hidden := target.UnknownHost(connString, opErr.Err); hidden != nil {
-			opErr.Addr = ""
-			opErr.Err = hidden
-		}
-	}
-	return err
-}
