@@ -5,18 +5,18 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/app/sagalink"
+	"github.com/goeventstore/eventstore/listener/internal/handler"
 	"github.com/goeventstore/eventstore/listener/internal/lease"
 	"github.com/goeventstore/eventstore/listener/internal/problems"
-	"github.com/goeventstore/eventstore/listener/internal/runner"
 )
 
 // This file gives package saga its listeners.
 
 func init() {
 	sagalink.NewListener = func(
-		c *eventstore.Client, cfg any, handler func(context.Context, eventstore.ResolvedEvent) error, role sagalink.Role,
+		c *eventstore.Client, cfg any, h func(context.Context, eventstore.ResolvedEvent) error, role sagalink.Role,
 	) (sagalink.Listener, error) {
-		l, err := newListenerAs(c, cfg.(Config), runner.ForEvents(handler), directEvents(handler), role)
+		l, err := newListener(c, cfg.(Config), handler.ForEvents(h), role)
 		if err != nil {
 			return nil, err
 		}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/goeventstore/eventstore/internal/app/bookkeeping"
 	"github.com/goeventstore/eventstore/internal/base/pause"
+	"github.com/goeventstore/eventstore/listener/internal/ending"
 	"github.com/goeventstore/eventstore/listener/internal/errkind"
 	"github.com/goeventstore/eventstore/listener/internal/problems"
 	"github.com/goeventstore/eventstore/listener/internal/progress"
@@ -20,62 +21,62 @@ import (
 // This file lets the listeners of a saga share one lease; see sagalink.Role.
 
 // lead calls Work.Follow. In the leader of a saga, it lets the members work for as long.
-func (m *Manager) lead(ctx context.Context, store settings.Store) error {
+func (m *Manager) lead(ctx context.Context, store settings.Store) ending.End {
 	role := &m.cfg.Role
 	if role.Lead == nil {
 		return m.work.Follow(ctx, store)
 	}
 
-	end, err := role.Lead(ctx, store)
+	endTerm, err := role.Lead(ctx, store)
 	if err != nil {
-		return timing.UnlessCanceled(ctx, errkind.FromStore(err))
+		return ending.With(timing.UnlessCanceled(ctx, errkind.FromStore(err)))
 	}
-	defer end()
+	defer endTerm()
 
 	if role.IsIdle {
 		m.tracker.SetState(progress.Idle)
 		<-ctx.Done()
-		return nil
+		return ending.End{}
 	}
 
 	for {
-		err := m.work.Follow(ctx, store)
-		if !m.isHandover(err) || role.MayHandOver() || pause.For(ctx, shortWait) != nil {
-			return err
+		end := m.work.Follow(ctx, store)
+		if !m.isHandover(end) || role.MayHandOver() || pause.For(ctx, shortWait) != nil {
+			return end
 		}
 	}
 }
 
 // runMember calls Work.Follow whenever the leader has the lease. It returns when the work stops for another reason than
 // a lost lease.
-func (m *Manager) runMember(ctx context.Context) error {
+func (m *Manager) runMember(ctx context.Context) ending.End {
 	backoff := pause.Endless(m.cfg.Backoff())
 	for {
-		isTermOver, err := m.serveTerm(ctx)
-		isLost := errors.Is(err, errkind.ErrNoLease)
+		end, isTermOver := m.serveTerm(ctx)
+		isLost := end.Next == ending.StandBy
 		switch {
 		case ctx.Err() != nil && isLost:
-			return nil
+			return ending.End{}
 		case ctx.Err() != nil:
-			return timing.UnlessCanceled(ctx, err)
+			return ending.With(timing.UnlessCanceled(ctx, end.Err))
 		case isTermOver: // the next holder of the lease repeats what we may have failed to save
 			backoff.Reset()
 			continue
 		case !isLost:
-			return err
+			return end
 		}
 
 		m.tracker.SetState(progress.Waiting)
-		m.tracker.RecordProblem(problems.LeaseFails, err)
+		m.tracker.RecordProblem(problems.LeaseFails, end.Err)
 		_ = pause.For(ctx, backoff.NextBackOff())
 	}
 }
 
 // serveTerm waits until the leader has the lease, and handles events until the leader's term ends or the work stops.
-func (m *Manager) serveTerm(ctx context.Context) (isTermOver bool, _ error) {
+func (m *Manager) serveTerm(ctx context.Context) (end ending.End, isTermOver bool) {
 	term, leave, err := m.join(ctx)
 	if err != nil {
-		return false, err
+		return ending.With(err), false
 	}
 	defer leave()
 	m.problems.Forget(problems.LeaseTaken)
@@ -84,12 +85,12 @@ func (m *Manager) serveTerm(ctx context.Context) (isTermOver bool, _ error) {
 	defer cancel(nil)
 	defer context.AfterFunc(term, func() { cancel(context.Cause(term)) })()
 
-	err = m.followFenced(ctx)
-	return term.Err() != nil, err
+	end = m.followFenced(ctx)
+	return end, term.Err() != nil
 }
 
-// join waits for a term of the leader. Meanwhile it shows whether the leader is a healthy standby, because a program does
-// not see a leader that is idle.
+// join waits for a term of the leader. Meanwhile it shows whether the leader is a healthy standby, because a program
+// does not see a leader that is idle.
 func (m *Manager) join(ctx context.Context) (term context.Context, leave func(), _ error) {
 	m.tracker.SetState(progress.Waiting)
 	for {
@@ -113,24 +114,24 @@ func (m *Manager) join(ctx context.Context) (term context.Context, leave func(),
 	}
 }
 
-func (m *Manager) followFenced(ctx context.Context) error {
+func (m *Manager) followFenced(ctx context.Context) ending.End {
 	store, err := Fence(ctx, m.cfg)
 	if err != nil {
-		return m.wrapAcquireError(err)
+		return m.afterAcquireError(err)
 	}
 	m.problems.Clear(problems.LeaseFails)
 
-	err = m.work.Follow(ctx, store)
+	end := m.work.Follow(ctx, store)
 
-	isLost := errors.Is(err, errkind.ErrNoLease) || errors.Is(context.Cause(ctx), errkind.ErrNoLease)
+	isLost := end.Next == ending.StandBy || errkind.HasLostLease(ctx)
 	if lease, isLeased := store.(settings.Lease); isLeased && !isLost {
-		release(context.WithValue(ctx, failedKey{}, err), lease)
+		release(withFailure(ctx, end.Err), lease)
 	}
-	return err
+	return end
 }
 
-// Fence implements sagalink.Listener. Only the holder of the leader's lease calls it, so the member's own lease need not
-// be waited for. All instances hold that lease under one name, and may reclaim it.
+// Fence implements sagalink.Listener. Only the holder of the leader's lease calls it, so the member's own lease need
+// not be waited for. All instances hold that lease under one name, and may reclaim it.
 func Fence(ctx context.Context, cfg *settings.Settings) (settings.Store, error) {
 	if !cfg.HasLeases() {
 		return cfg.Store, nil

@@ -20,6 +20,7 @@ import (
 	"github.com/goeventstore/eventstore/internal/app/filters"
 	"github.com/goeventstore/eventstore/internal/base/pause"
 	"github.com/goeventstore/eventstore/listener/internal/errkind"
+	"github.com/goeventstore/eventstore/listener/internal/handler"
 	"github.com/goeventstore/eventstore/listener/internal/settings"
 	"github.com/goeventstore/eventstore/listener/internal/states"
 	"github.com/goeventstore/eventstore/listener/internal/timing"
@@ -30,7 +31,7 @@ type Model[T any] struct {
 	Settings   *settings.Settings
 	StateStore *states.StateStore
 	Store      states.TxStore[T]
-	Handle     func(ctx context.Context, tx T, events []eventstore.ResolvedEvent) error
+	Handler    *handler.Caller
 	Read       func(ctx context.Context, tx T, stream string) (string, error)
 	Delete     func(ctx context.Context, tx T, stream string) error
 }

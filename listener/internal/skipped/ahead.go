@@ -14,13 +14,13 @@ import (
 	"github.com/goeventstore/eventstore/listener/internal/eventinfo"
 )
 
-// Ahead describes the valid records whose events are after a run's starting checkpoint, and so are delivered again.
+// Ahead describes the valid records whose events are after a session's starting checkpoint, and so are delivered again.
 type Ahead struct {
 	Count int
 	End   int64 // the number after the last record that must be invalidated; 0 if there is none
 }
 
-// FindAhead finds the records whose events a run from the checkpoint gets again. Call it before handling any event.
+// FindAhead finds the records whose events a session from the checkpoint gets again. Call it before handling any event.
 //
 // A record has the position of its event, but a copy to another server keeps the positions of the old server. So a
 // record that seems to be ahead counts only if its event really follows the checkpoint. Otherwise it is stored again

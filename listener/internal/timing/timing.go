@@ -18,7 +18,7 @@ import (
 
 // Limits and intervals.
 const (
-	// LastSave is how long the save at the end of a run may take. A transaction that has begun by then has the same
+	// LastSave is how long the save at the end of a session may take. A transaction that has begun by then has the same
 	// time, and a save between two attempts of an event has at least as much.
 	LastSave = 5 * time.Second
 	// Hang is how long a handler, a save or a consumer may block before that is reported.
@@ -26,7 +26,7 @@ const (
 	// ResetCheck is how often an idle listener with transactions looks whether another process has reset it.
 	ResetCheck = time.Second
 	// PassOthers is the longest time between two saves of a checkpoint that has only passed events that the listener
-	// does not select. Such a save records no work, but the next run reads fewer events. Where a removal would end
+	// does not select. Such a save records no work, but the next session reads fewer events. Where a removal would end
 	// the listener, see Settings.PassAfter.
 	PassOthers = 30 * time.Second
 	// StableAfter is how long a subscription must last to count as stable. When a stable one fails, the backoff starts
@@ -95,7 +95,7 @@ func WhileOpen(ctx context.Context, c *eventstore.Client, work func(context.Cont
 func WithGrace(ctx context.Context, d time.Duration) (context.Context, context.CancelFunc) {
 	longer, cancel := context.WithCancelCause(context.WithoutCancel(ctx))
 	stop := context.AfterFunc(ctx, func() {
-		if !errors.Is(context.Cause(ctx), errkind.ErrNoLease) {
+		if !errkind.HasLostLease(ctx) {
 			_ = pause.For(longer, d)
 		}
 		cancel(context.Cause(ctx))

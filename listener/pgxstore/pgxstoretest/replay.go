@@ -133,7 +133,7 @@ func (r *replayer) handleSample(ctx context.Context, open direct.Tx) ([]snapshot
 	tables := newSnapshotter(r.schema)
 	snapshots := make([]snapshot, len(r.sample))
 	for i, e := range r.sample {
-		err := open.Call(ctx, []eventstore.ResolvedEvent{e.Clone()}) // a handler may change its event
+		_, err := r.handler.Call(ctx, tx, []eventstore.ResolvedEvent{e.ResolvedEvent})
 		if err == nil {
 			err = open.Flush()
 		}

@@ -1,4 +1,4 @@
-package runner
+package jobs
 
 import (
 	"context"
@@ -12,11 +12,12 @@ import (
 	"github.com/goeventstore/eventstore/internal/app/ordering"
 	"github.com/goeventstore/eventstore/internal/app/sagalink"
 	"github.com/goeventstore/eventstore/internal/base/pause"
+	"github.com/goeventstore/eventstore/listener/internal/cursor"
 	"github.com/goeventstore/eventstore/listener/internal/errkind"
 	"github.com/goeventstore/eventstore/listener/internal/eventinfo"
+	"github.com/goeventstore/eventstore/listener/internal/runner"
 	"github.com/goeventstore/eventstore/listener/internal/settings"
 	"github.com/goeventstore/eventstore/listener/internal/skipped"
-	"github.com/goeventstore/eventstore/listener/internal/states"
 	"github.com/goeventstore/eventstore/listener/internal/timing"
 )
 
@@ -24,19 +25,26 @@ import (
 const replayBatch = 100
 
 // Replay implements Listener.ReplayFailed during a pause.
-func (r *Runner) Replay(ctx context.Context) (handled int, err error) {
-	replay := replay{Runner: r}
-	err = replay.run(ctx)
-	return replay.handled, err
+func (l Listener) Replay(ctx context.Context) (handled int, _ error) {
+	job, err := l.Head.NewReplay()
+	if err != nil {
+		return 0, err
+	}
+
+	r := replay{Listener: l, cfg: l.Settings, failures: skipped.NewLog(l.Settings), job: job}
+	err = r.run(ctx)
+	return r.handled, err
 }
 
 type replay struct {
-	*Runner
-	sink           sink
-	point          history.Point // how far we have got in the list of skipped events
+	Listener
+	cfg      *settings.Settings
+	failures *skipped.Log
+	job      *runner.Job
+
+	cursor         cursor.Cursor // how far we have got in the list of skipped events
 	next           int64         // the number of the record that is expected next
 	handled        int
-	unsaved        int   // entries replayed since we last saved our position
 	truncateBefore int64 // records with lower numbers can be removed; 0 if there are none
 	// hasForeign is true once we find another listener's entry in the list of skipped events. We must not truncate the
 	// list past that entry, because the other listener still needs it.
@@ -45,12 +53,7 @@ type replay struct {
 
 // run gives the handler another try at the events that were skipped after a failure. Events that are skipped after run
 // has started are left for the next call.
-func (r *replay) run(ctx context.Context) (err error) {
-	r.sink, err = r.sinks.open(r.cfg.ReplayName(), r.cfg.Store)
-	if err != nil {
-		return err
-	}
-
+func (r *replay) run(ctx context.Context) error {
 	end, err := r.cfg.EndOf(ctx, r.failures.Stream())
 	if err != nil || end.IsStart() {
 		return err
@@ -94,19 +97,20 @@ func (r *replay) run(ctx context.Context) (err error) {
 // load restores our place in the list of skipped events, so that we continue where the last ReplayFailed call stopped.
 // It fails if that place is no longer valid, for example because the server was restored from a backup.
 func (r *replay) load(ctx context.Context, end eventstore.Checkpoint) error {
-	stored, err := r.stateStore.Load(ctx, r.cfg.Store, r.cfg.ReplayName())
+	stored, err := r.StateStore.Load(ctx, r.cfg.Store, r.cfg.ReplayName())
 	if err != nil && !errors.Is(err, errkind.ErrNoCheckpoint) {
 		return fmt.Errorf("load the checkpoint: %w", err)
 	}
-	r.point = stored.Point()
-	r.next = ordering.NextNumber(r.point.Checkpoint)
+	at := stored.Point()
+	r.cursor = cursor.New(at, cursor.Schedule{Events: replayBatch}, r.write)
+	r.next = ordering.NextNumber(at.Checkpoint)
 
-	number, isNumber := r.point.Checkpoint.Number()
+	number, isNumber := at.Checkpoint.Number()
 	last, _ := end.Number()
 	if isNumber && number > last {
-		return r.cfg.BeyondEndError(r.point.Checkpoint, end)
+		return r.cfg.BeyondEndError(at.Checkpoint, end)
 	}
-	return r.checkStored(ctx, r.failures.Stream(), r.cfg.ReplayName(), r.point)
+	return checkStored(ctx, r.cfg, r.failures.Stream(), r.cfg.ReplayName(), at)
 }
 
 func (r *replay) records(ctx context.Context) iter.Seq2[skipped.Record, error] {
@@ -146,7 +150,7 @@ func (r *replay) passedByListener(ctx context.Context) (func(partition string) e
 	stored := []eventstore.Checkpoint{eventstore.End}
 	var err error
 	if r.cfg.IsTx {
-		stored, err = r.stateStore.Positions(ctx)
+		stored, err = r.StateStore.Positions(ctx)
 	}
 	return func(partition string) eventstore.Checkpoint {
 		for number, at := range stored {
@@ -194,56 +198,62 @@ func (r *replay) replayNext(ctx context.Context, record *skipped.Record, isObsol
 		return nil
 	}
 
-	order, err := f.Event.Checkpoint().Compare(r.point.Checkpoint)
-	if err == nil && order > 0 && !isObsolete {
-		isObsolete, err = r.failures.PrepareReplay(ctx, record)
+	order, err := f.Event.Checkpoint().Compare(r.cursor.Point().Checkpoint)
+	if err == nil && order > 0 {
+		err = r.handle(ctx, record, isObsolete)
 	}
-	switch {
-	case err != nil:
+	if err != nil {
 		return err
-	case order > 0 && isObsolete:
-		p, err := r.sink.skipTo(ctx, states.Expected{At: r.point.Checkpoint}, history.After(&f.Event), nil)
-		if err != nil {
-			return err
-		}
-		r.point = p.point
-		r.unsaved++
-	case order > 0:
-		s := step{
-			retrier:  &r.retrier,
-			sink:     r.sink,
-			after:    r.point.Checkpoint,
-			events:   []eventstore.ResolvedEvent{f.Event},
-			isReplay: true,
-		}
-		handling := ctx
-		if at, hasPosition := record.Position(); hasPosition && r.cfg.Role.IsSet() {
-			handling = sagalink.WithReplay(ctx, at)
-		}
-		err := s.do(handling, ctx)
-		if err != nil {
-			return err
-		}
-
-		if s.result.handled > 0 {
-			if f.Event.Event != nil { // Event is nil if the skipped event has since been deleted from the server
-				failed := identify(f)
-				r.tracker.Recent().RecordReplayed(failed.received, failed.target)
-			}
-			r.warnOfOrder(ctx, f)
-		}
-		r.point = s.result.point
-		r.handled += s.result.handled
-		r.unsaved++
 	}
 
 	if !r.hasForeign {
 		r.truncateBefore = f.Event.Link.Number + 1
 	}
-	if r.unsaved < replayBatch {
+	if !r.cursor.IsDue(false) {
 		return nil
 	}
 	return r.saveAndTruncate(ctx)
+}
+
+// handle moves the cursor past one of our records, and passes its event to the handler unless the record is obsolete.
+func (r *replay) handle(ctx context.Context, record *skipped.Record, isObsolete bool) (err error) {
+	if !isObsolete {
+		isObsolete, err = r.failures.PrepareReplay(ctx, record)
+		if err != nil {
+			return err
+		}
+	}
+
+	f := &record.Failure
+	at := r.cursor.Point()
+	wasHandled := false
+	if isObsolete {
+		at, err = r.job.Pass(ctx, at.Checkpoint, f.Event)
+	} else {
+		at, wasHandled, err = r.job.Handle(r.handlerContext(ctx, record), at.Checkpoint, f.Event)
+	}
+	if err != nil {
+		return err
+	}
+	r.cursor.Advance(at, 1)
+
+	if wasHandled {
+		r.handled++
+		if f.Event.Event != nil { // Event is nil if the skipped event has since been deleted from the server
+			failed := identify(f)
+			r.Head.Tracker().Recent().RecordReplayed(failed.received, failed.target)
+		}
+		r.warnOfOrder(ctx, f)
+	}
+	return nil
+}
+
+// handlerContext tells the handler of a saga where the event was in $all.
+func (r *replay) handlerContext(ctx context.Context, record *skipped.Record) context.Context {
+	if at, hasPosition := record.Position(); hasPosition && r.cfg.Role.IsSet() {
+		return sagalink.WithReplay(ctx, at)
+	}
+	return ctx
 }
 
 // saveAndTruncate saves our position in the list of skipped events, and deletes the entries that we are done with. It
@@ -252,29 +262,28 @@ func (r *replay) saveAndTruncate(ctx context.Context) error {
 	last, cancel := context.WithTimeout(context.WithoutCancel(ctx), timing.LastSave)
 	defer cancel()
 
-	if r.unsaved > 0 {
-		err := r.sink.save(last, states.Plain(r.point))
-		if err != nil {
-			return err
-		}
-		// Mark our replayed entries as obsolete, so that readers ignore them. We cannot just truncate the list, because
-		// it also has entries that another listener still needs.
-		if r.hasForeign {
-			_, err := r.failures.Invalidate(last, ordering.NextNumber(r.point.Checkpoint), eventstore.Start)
-			if err != nil {
-				return err
-			}
-		}
-		r.unsaved = 0
+	err := r.cursor.Save(last)
+	if err != nil || r.truncateBefore == 0 {
+		return err
 	}
 
-	if r.truncateBefore == 0 {
-		return nil
-	}
-	err := r.cfg.Client.TruncateBefore(last, r.failures.Stream(), r.truncateBefore, r.cfg.CallOptions...)
+	err = r.cfg.Client.TruncateBefore(last, r.failures.Stream(), r.truncateBefore, r.cfg.CallOptions...)
 	if err != nil {
 		return err
 	}
 	r.truncateBefore = 0
 	return nil
+}
+
+// write stores a position of the cursor.
+func (r *replay) write(ctx context.Context, at history.Point) error {
+	err := r.job.Save(ctx, at)
+	if err != nil || !r.hasForeign {
+		return err
+	}
+
+	// Mark our replayed entries as obsolete, so that readers ignore them. We cannot just truncate the list, because it
+	// also has entries that another listener still needs.
+	_, err = r.failures.Invalidate(ctx, ordering.NextNumber(at.Checkpoint), eventstore.Start)
+	return err
 }

@@ -1,4 +1,4 @@
-package runner
+package jobs
 
 import (
 	"cmp"
@@ -9,11 +9,15 @@ import (
 	"time"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/app/checkpoints"
 	"github.com/goeventstore/eventstore/internal/app/erasure"
 	"github.com/goeventstore/eventstore/internal/app/history"
 	"github.com/goeventstore/eventstore/internal/app/ordering"
+	"github.com/goeventstore/eventstore/listener/internal/cursor"
 	"github.com/goeventstore/eventstore/listener/internal/errkind"
 	"github.com/goeventstore/eventstore/listener/internal/eventinfo"
+	"github.com/goeventstore/eventstore/listener/internal/handler"
+	"github.com/goeventstore/eventstore/listener/internal/runner"
 	"github.com/goeventstore/eventstore/listener/internal/settings"
 	"github.com/goeventstore/eventstore/listener/internal/states"
 	"github.com/goeventstore/eventstore/listener/internal/timing"
@@ -26,9 +30,6 @@ type PatchConfig struct {
 	Until eventstore.Checkpoint
 }
 
-// patchHandler is the function that Listener.RunPatch calls for each event. It has the signature of listener.Handler.
-type patchHandler = func(context.Context, eventstore.ResolvedEvent) error
-
 // patch holds the state of one call of Listener.RunPatch, which passes a range of past events to a separate handler.
 //
 // A patch with a name can be resumed, so it saves two positions in the checkpoint store: where to stop, and how far it
@@ -39,15 +40,28 @@ type patchHandler = func(context.Context, eventstore.ResolvedEvent) error
 //	both                it was interrupted later
 //	only how far        it handled all events, but did not finish cleaning up
 type patch struct {
-	*Runner
-	name        string                // "" if the progress is not saved
-	at, until   eventstore.Checkpoint // the position after the last handled event, and the end of the range
-	fingerprint history.Fingerprint   // ID of the last handled event, to detect that the server's history has changed
-	unsaved     int                   // events handled since the progress was saved
-	savedAt     time.Time
+	Listener
+	cfg    *settings.Settings
+	job    *runner.Job
+	name   string // "" if the progress is not saved
+	cursor cursor.Cursor
+	until  eventstore.Checkpoint // the end of the range
 
 	upTo []eventstore.Checkpoint // where the range ends in each partition; nil if it ends at until in all
 }
+
+func newPatch(l Listener, cfg PatchConfig, h handler.Handler) *patch {
+	p := &patch{Listener: l, cfg: l.Settings, name: cfg.Name, until: checkpoints.WithoutSuffix(cfg.Until)}
+	p.job = l.Head.NewPatch(h, p.saveBeforeRetry)
+
+	from := history.Point{Checkpoint: checkpoints.WithoutSuffix(cfg.From)}
+	schedule := cursor.Schedule{Events: p.cfg.SaveEvery, Pause: p.cfg.SavePause(), After: p.cfg.SaveAfter}
+	p.cursor = cursor.New(from, schedule, p.write)
+	return p
+}
+
+// at returns the position after the last handled event.
+func (p *patch) at() eventstore.Checkpoint { return p.cursor.Point().Checkpoint }
 
 func (p *patch) progressName() string { return p.cfg.Name + "/patch/" + p.name }
 
@@ -63,7 +77,7 @@ func (p *patch) selects(e *eventstore.ResolvedEvent) (bool, error) {
 }
 
 // run implements Listener.RunPatch. If an earlier call saved its progress, run resumes from there.
-func (p *patch) run(ctx context.Context, checkpoint eventstore.Checkpoint, h patchHandler) error {
+func (p *patch) run(ctx context.Context, checkpoint eventstore.Checkpoint) error {
 	saving, cancel := timing.WithGrace(ctx, timing.LastSave) // the progress must be saved even if ctx is done
 	defer cancel()
 
@@ -85,19 +99,19 @@ func (p *patch) run(ctx context.Context, checkpoint eventstore.Checkpoint, h pat
 		}
 		// Make sure that we can read up to the end position before we save it. Otherwise every later call would load
 		// the same unreachable position and fail.
-		err = p.checkPatchable(ctx, p.at, p.until)
+		err = p.checkPatchable(ctx, p.at(), p.until)
 		if err != nil {
 			return err
 		}
-		err = p.save(ctx, p.untilName(), history.Point{Checkpoint: p.until})
+		until := states.Plain(history.Point{Checkpoint: p.until})
+		err = p.change(ctx, func() error { return p.StateStore.Save(ctx, p.cfg.Store, p.untilName(), until) })
 		if err != nil {
 			return err
 		}
 	}
 
 	erasure.Announce() // the listener may have handled an erasure in another process
-	err = p.handleRange(ctx, saving, h)
-	err = errors.Join(err, p.saveProgress(saving))
+	err = p.handleRange(ctx, saving)
 	if err != nil {
 		return err
 	}
@@ -119,7 +133,7 @@ func (p *patch) load(ctx context.Context) (isStarted, isComplete bool, err error
 	}
 
 	load := func(name string) (history.Point, error) {
-		e, err := p.stateStore.Load(ctx, p.cfg.Store, name)
+		e, err := p.StateStore.Load(ctx, p.cfg.Store, name)
 		if err != nil && !errors.Is(err, errkind.ErrNoCheckpoint) {
 			return history.Point{}, fmt.Errorf("load the progress of %q: %w", p.name, err)
 		}
@@ -142,20 +156,19 @@ func (p *patch) load(ctx context.Context) (isStarted, isComplete bool, err error
 	}
 
 	if !at.Checkpoint.IsStart() {
-		p.at = at.Checkpoint
-		p.fingerprint = at.Fingerprint
+		p.cursor.MoveTo(at)
 	}
 	if until.IsStart() {
 		return true, true, nil
 	}
 
-	err = p.checkStored(ctx, p.cfg.Stream, p.progressName(), at)
+	err = checkStored(ctx, p.cfg, p.cfg.Stream, p.progressName(), at)
 	if err != nil {
 		return false, false, err
 	}
 	p.until = until
 	p.cfg.Logger.InfoContext(ctx, "resuming a listener's patch", slog.String("listener", p.cfg.Name),
-		slog.String("patch", p.name), slog.String("from", p.at.String()), slog.String("until", until.String()))
+		slog.String("patch", p.name), slog.String("from", p.at().String()), slog.String("until", until.String()))
 	return true, false, nil
 }
 
@@ -177,70 +190,61 @@ func (p *patch) findEnd(ctx context.Context, checkpoint eventstore.Checkpoint) (
 		}
 	}
 
-	return !ordering.Before(p.at, p.until), nil
+	return !ordering.Before(p.at(), p.until), nil
 }
 
-// handleRange passes the remaining events of the range to h, until ctx is done. It saves the progress periodically,
-// using the second context, which outlives ctx.
-func (p *patch) handleRange(ctx, saving context.Context, h patchHandler) error {
-	to := p.sinks.forPatch(h)
-	saveEarlier := p.saveBeforeRetry
-	for e, err := range p.readRange(ctx, p.at, p.until) {
-		if err != nil {
-			return err
+// handleRange passes the remaining events of the range to the handler, until ctx is done. It saves the progress
+// periodically and at the end, using the second context, which outlives ctx.
+func (p *patch) handleRange(ctx, saving context.Context) error {
+	for e, err := range p.readRange(ctx, p.at(), p.until) {
+		isLast := false
+		if err == nil {
+			isLast, err = p.handleNext(ctx, &e)
 		}
-		err := p.cfg.History(p.cfg.Stream).CheckEpoch(ctx, &p.fingerprint, &e)
-		if err != nil {
-			return err
+		if isLast || err != nil {
+			return errors.Join(err, p.saveProgress(saving))
 		}
 
-		c, err := e.Checkpoint().Compare(p.until)
-		err = cmp.Or(err, p.checkGap(history.GapBefore(p.at, e.Original().Number)))
-		if err != nil {
-			return err
-		}
-		if c > 0 {
-			p.at = p.until
-			return nil
-		}
-
-		isSelected, err := p.selects(&e)
-		if err != nil {
-			return err
-		}
-		if isSelected {
-			s := step{
-				retrier:     &p.retrier,
-				sink:        to,
-				saveEarlier: saveEarlier,
-				events:      []eventstore.ResolvedEvent{e},
-				mustNotSkip: true,
-			}
-			err := s.do(ctx, ctx)
-			if err != nil {
-				return err
-			}
-		}
-
-		p.at = e.Checkpoint()
-		p.fingerprint = history.After(&e).Fingerprint
-		p.unsaved++
-		if c == 0 {
-			return nil
-		}
-
-		since := time.Since(p.savedAt)
-		hasEnough := p.unsaved >= p.cfg.SaveEvery && since >= p.cfg.SavePause()
-		if hasEnough || since >= p.cfg.SaveAfter {
-			err := p.saveProgress(saving)
+		if p.cursor.IsDue(false) {
+			err = p.saveProgress(saving)
 			if err != nil {
 				return err
 			}
 		}
 	}
 
-	gap, err := p.cfg.History(p.cfg.Stream).GapAt(ctx, p.at) // the read has ended before the range
-	return cmp.Or(err, p.checkGap(gap))
+	gap, err := p.cfg.History(p.cfg.Stream).GapAt(ctx, p.at()) // the read has ended before the range
+	return errors.Join(cmp.Or(err, p.checkGap(gap)), p.saveProgress(saving))
+}
+
+// handleNext passes an event to the handler if the patch selects it, and reports whether the range ends with it.
+func (p *patch) handleNext(ctx context.Context, e *eventstore.ResolvedEvent) (isLast bool, _ error) {
+	before := p.cursor.Point()
+	err := p.cfg.History(p.cfg.Stream).CheckEpoch(ctx, &before.Fingerprint, e)
+	if err != nil {
+		return false, err
+	}
+
+	order, err := e.Checkpoint().Compare(p.until)
+	err = cmp.Or(err, p.checkGap(history.GapBefore(before.Checkpoint, e.Original().Number)))
+	if err != nil {
+		return false, err
+	}
+	if order > 0 {
+		p.cursor.MoveTo(history.Point{Checkpoint: p.until, Fingerprint: before.Fingerprint})
+		return true, nil
+	}
+
+	isSelected, err := p.selects(e)
+	if err == nil && isSelected {
+		_, _, err = p.job.Handle(ctx, eventstore.Start, *e)
+	}
+	if err != nil {
+		return false, err
+	}
+
+	p.cursor.Advance(history.After(e), 1)
+	return order == 0, nil
 }
 
 // checkGap returns an error if a gap after our position, which may be nil, has taken events of the range.
@@ -253,40 +257,24 @@ func (p *patch) checkGap(gap *history.Gap) error {
 }
 
 func (p *patch) saveProgress(ctx context.Context) error {
-	if p.unsaved == 0 {
-		return nil
-	}
-	p.unsaved = 0
-	p.savedAt = time.Now()
-	return p.save(ctx, p.progressName(), history.Point{Checkpoint: p.at, Fingerprint: p.fingerprint})
+	return p.change(ctx, func() error { return p.cursor.Save(ctx) })
 }
 
 // saveBeforeRetry saves our progress ahead of a retry delay, if the next periodic save would fall within that delay. It
 // ignores errors, so that a failing store cannot block the retry. A later save reports them.
-func (p *patch) saveBeforeRetry(ctx context.Context, wait time.Duration, _ error) error {
-	hasUnsaved := p.name != "" && p.unsaved > 0
-	if !hasUnsaved || p.cfg.SaveAfter-time.Since(p.savedAt) > wait {
-		return nil
+func (p *patch) saveBeforeRetry(ctx context.Context, wait time.Duration) {
+	if p.name != "" && p.cursor.IsDueWithin(wait) {
+		_ = p.cursor.SaveDuring(ctx, wait)
 	}
-
-	progress := states.Plain(history.Point{Checkpoint: p.at, Fingerprint: p.fingerprint})
-	err := saveDuring(ctx, wait, func(ctx context.Context) error {
-		return p.stateStore.Save(ctx, p.cfg.Store, p.progressName(), progress)
-	})
-	if err == nil {
-		p.unsaved = 0
-		p.savedAt = time.Now()
-	}
-	return nil
 }
 
-func (p *patch) save(ctx context.Context, name string, at history.Point) error {
-	return p.change(ctx, func() error { return p.stateStore.Save(ctx, p.cfg.Store, name, states.Plain(at)) })
+func (p *patch) write(ctx context.Context, at history.Point) error {
+	return p.StateStore.Save(ctx, p.cfg.Store, p.progressName(), states.Plain(at))
 }
 
 // remove deletes the named checkpoint. If the store cannot delete, it saves a zero checkpoint, which counts as missing.
 func (p *patch) remove(ctx context.Context, name string) error {
-	return p.change(ctx, func() error { return p.stateStore.Remove(ctx, name) })
+	return p.change(ctx, func() error { return p.StateStore.Remove(ctx, name) })
 }
 
 // change runs f, which writes this job's progress to the store, and retries temporary errors. It does nothing for a job
@@ -295,7 +283,7 @@ func (p *patch) change(ctx context.Context, f func() error) error {
 	if p.name == "" {
 		return nil
 	}
-	return p.untilStoreWorks(ctx, ctx, func() error {
+	return p.Head.UntilStoreWorks(ctx, func() error {
 		err := f()
 		if err != nil {
 			return errkind.FromStore(fmt.Errorf("save the progress of %q: %w", p.name, err))

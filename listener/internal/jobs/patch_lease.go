@@ -1,4 +1,4 @@
-package runner
+package jobs
 
 import (
 	"context"
@@ -6,41 +6,33 @@ import (
 	"fmt"
 	"log/slog"
 	"slices"
-	"time"
 
 	"github.com/goeventstore/eventstore"
-	"github.com/goeventstore/eventstore/internal/app/checkpoints"
 	"github.com/goeventstore/eventstore/internal/app/ordering"
 	"github.com/goeventstore/eventstore/internal/app/sqlerr"
-	concurrently "github.com/goeventstore/eventstore/internal/base/parallel"
+	"github.com/goeventstore/eventstore/internal/base/parallel"
 	"github.com/goeventstore/eventstore/listener/internal/errkind"
+	"github.com/goeventstore/eventstore/listener/internal/handler"
 	"github.com/goeventstore/eventstore/listener/internal/lease"
+	"github.com/goeventstore/eventstore/listener/internal/runner"
 )
 
-// Patch implements Listener.RunPatch during a pause. checkpoint is the one that Pause returns, and parts has the
-// runners of the partitions.
+// Patch implements Listener.RunPatch during a pause. checkpoint is the one that Pause returns.
 //
 // An instance that handled events meanwhile would have its rows overwritten with older ones. So the patch holds all
 // leases. If it loses one, it gets it again, and continues only if no checkpoint has moved.
-func (r *Runner) Patch(
-	ctx context.Context, cfg PatchConfig, checkpoint eventstore.Checkpoint, parts []*Runner,
-	h func(context.Context, eventstore.ResolvedEvent) error,
+func (l Listener) Patch(
+	ctx context.Context, cfg PatchConfig, checkpoint eventstore.Checkpoint, h handler.Handler,
 ) (eventstore.Checkpoint, error) {
-	p := patch{
-		Runner:  r,
-		name:    cfg.Name,
-		savedAt: time.Now(),
-		at:      checkpoints.WithoutSuffix(cfg.From),
-		until:   checkpoints.WithoutSuffix(cfg.Until),
-	}
-	if !r.cfg.HasLeases() && parts == nil {
-		err := p.run(ctx, checkpoint, h)
-		return p.at, err
+	p := newPatch(l, cfg, h)
+	if !p.cfg.HasLeases() && l.Partitions == nil {
+		err := p.run(ctx, checkpoint)
+		return p.at(), err
 	}
 
 	var first []eventstore.Checkpoint
 	work := func(ctx context.Context) error {
-		positions, err := r.stateStore.Positions(ctx)
+		positions, err := l.StateStore.Positions(ctx)
 		if err != nil {
 			return errkind.FromStore(err)
 		}
@@ -54,18 +46,18 @@ func (r *Runner) Patch(
 		for _, at := range positions {
 			latest = ordering.Later(latest, at)
 		}
-		if parts != nil && cfg.Until.IsStart() {
+		if l.Partitions != nil && cfg.Until.IsStart() {
 			p.upTo = positions
 		}
-		return p.run(ctx, latest, h)
+		return p.run(ctx, latest)
 	}
 
-	attempt := func() error { return whileLeased(ctx, append([]*Runner{r}, parts...), work) }
+	attempt := func() error { return l.whileLeased(ctx, work) }
 	err := attempt()
 	for errors.Is(err, errLeaseEnded) { // start over after losing a lease, usually in a store outage
-		err = r.untilStoreWorks(ctx, ctx, attempt)
+		err = l.Head.UntilStoreWorks(ctx, attempt)
 	}
-	return p.at, err
+	return p.at(), err
 }
 
 var (
@@ -74,17 +66,18 @@ var (
 		"start a new patch on that instance, from the returned checkpoint and under another name")
 )
 
-// whileLeased takes the given runners' leases, so that no other process can handle their events, and then runs the
+// whileLeased takes the leases of all runners, so that no other process can handle their events, and then runs the
 // callback. It returns errLeaseEnded if a lease is lost before the callback completes. If the store denies access to a
 // lease or is read-only, it logs a warning and runs the callback anyway.
-func whileLeased(ctx context.Context, runners []*Runner, work func(context.Context) error) error {
-	cfg := runners[0].cfg
+func (l Listener) whileLeased(ctx context.Context, work func(context.Context) error) error {
+	cfg := l.Settings
 	if !cfg.HasLeases() {
 		return work(ctx)
 	}
 
 	leased, lose := context.WithCancelCause(ctx)
 	defer lose(nil)
+	runners := append([]*runner.Runner{l.Head}, l.Partitions...)
 	releases := make([]func(), len(runners))
 	defer func() {
 		for _, f := range releases {
@@ -94,8 +87,8 @@ func whileLeased(ctx context.Context, runners []*Runner, work func(context.Conte
 		}
 	}()
 
-	err := concurrently.Range(ctx, len(runners), len(runners), func(ctx context.Context, i int) (err error) {
-		releases[i], err = runners[i].lease.Borrow(ctx, func() { lose(errLeaseEnded) })
+	err := parallel.Range(ctx, len(runners), len(runners), func(ctx context.Context, i int) (err error) {
+		releases[i], err = runners[i].Lease().Borrow(ctx, func() { lose(errLeaseEnded) })
 		return err
 	})
 	switch {

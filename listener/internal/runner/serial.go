@@ -1,0 +1,135 @@
+package runner
+
+import (
+	"cmp"
+	"context"
+	"errors"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/listener/internal/eventinfo"
+)
+
+// This file has the loop of a session without Config.Parallel.
+
+// loop receives events, passes them to the handler, and saves the checkpoint when that is due. It returns when the
+// listener stops or pauses, or an error ends this subscription.
+func (s *session) loop(ctx context.Context) error {
+	defer func() { s.cancelWait() }()
+	s.stopSaveTimer()
+	hooks := stepHooks{saveEarlier: s.saveBeforeRetry, betweenAttempts: s.retryHeld} // once, because they allocate
+
+	for {
+		err := s.retryHeld(ctx)
+		if err != nil {
+			return err
+		}
+
+		err = s.gather()
+		switch {
+		case s.deliveryCtx.Err() != nil:
+			// We are stopping. If no event awaits handling, it is safe to checkpoint past the filtered-out ones.
+			if len(s.next.events) == 0 && s.next.err == nil {
+				_ = s.advancePastFiltered(ctx) // a failure only means that we read these events again
+			}
+			return s.deliveryCtx.Err()
+		case err == nil && len(s.next.events) > 0:
+			err = s.handleBatch(ctx, hooks)
+		case s.waitCtx.Err() != nil && errors.Is(err, s.waitCtx.Err()):
+			// The save timer has fired. Move the checkpoint past any filtered-out events, so that the save covers them.
+			err = s.advancePastFiltered(ctx)
+		}
+		if err != nil {
+			return err
+		}
+
+		err = s.deliveryError(ctx)
+		if err != nil {
+			return err
+		}
+		err = s.saveIfDue(ctx, s.waitCtx.Err() != nil)
+		if err != nil {
+			return err
+		}
+	}
+}
+
+// handleBatch handles the events that were collected in s.next. It then reports the subscription's state changes, such
+// as "caught up", that arrived during the collection. They must be reported after the events that preceded them.
+func (s *session) handleBatch(ctx context.Context, hooks stepHooks) error {
+	events, notices := s.next.events, s.next.notices
+	s.next = gathered{events: s.spare[:0], err: s.next.err}
+	s.tracker.RecordTaken(len(events), &events[0])
+
+	handle := func() error { return s.handleEvents(ctx, events, hooks) }
+	var err error
+	if s.readsAhead() && len(notices) == 0 {
+		err = s.readAhead(s.sink.batching(), handle)
+	} else {
+		err = handle()
+	}
+
+	clear(events)
+	s.spare = events
+	if len(s.next.events) == 0 {
+		notices = append(notices, s.next.notices...)
+		s.next.notices = nil
+	}
+
+	err = cmp.Or(err, s.deliveryError(ctx))
+	if err != nil {
+		return err
+	}
+	for _, n := range notices {
+		s.reportNotice(ctx, n)
+	}
+	return nil
+}
+
+func (s *session) readsAhead() bool { return s.sink.batching().readsAhead && !s.isCaughtUp }
+
+// handleEvents takes steps until the checkpoint has passed all events.
+func (s *session) handleEvents(ctx context.Context, events []eventstore.ResolvedEvent, hooks stepHooks) error {
+	for {
+		events = s.dropPassed(events)
+		if len(events) == 0 {
+			return nil
+		}
+
+		next := s.newStep(events)
+		next.stepHooks = hooks
+		err := next.do(ctx, s.deliveryCtx)
+		if err != nil {
+			return err
+		}
+
+		events = events[next.result.events:]
+		s.recordStep(&next)
+		err = s.deliveryError(ctx)
+		if err != nil {
+			return err
+		}
+	}
+}
+
+// dropPassed returns the events that the checkpoint has not passed. The checkpoint jumps ahead of our events when a
+// transaction finds that another process has handled them. Every batch comes here before each step, so the sinks and
+// the held events never get an event twice.
+func (s *session) dropPassed(events []eventstore.ResolvedEvent) []eventstore.ResolvedEvent {
+	passed := 0
+	for passed < len(events) && eventinfo.IsPassed(&events[passed], s.position()) {
+		passed++
+	}
+	if passed > 0 {
+		s.tracker.Advance(s.cursor.Point(), passed, 0, 0)
+	}
+	return events[passed:]
+}
+
+// recordStep moves the cursor past the events that a step has handled, skipped or held, and updates the status.
+func (s *session) recordStep(done *step) {
+	p := &done.result
+	// Record the outcome before we publish the new position, because callers that wait for it then look the outcome up.
+	done.recordForWaitFor()
+	s.moveCursor(p.point, p.events, p.isSaved)
+	s.tracker.Advance(p.point, p.events, p.handled, p.givenUp)
+}
