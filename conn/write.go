@@ -26,9 +26,7 @@ type outbox struct {
 	splits          []int  // frame boundaries, about splitInterval apart, where priority frames may be inserted
 	priority        []byte // encoded heartbeats and reads, which overtake the other requests
 	heartbeatQueued bool   // the priority buffer contains a HeartbeatRequest
-	unflushed       []byte // bytes that the socket did not accept from Flush; the write loop writes them first
-	spare           []byte // an empty buffer that takes new requests while Flush writes
-	busy            bool   // the write loop or Flush is writing
+	busy            bool   // the write loop is writing
 	// sendTime caches the result of Conn.sendTime for the queued requests. It is reset to 0 when they leave the queue.
 	sendTime time.Duration
 	total    int64         // bytes of all requests ever queued, except for priority frames
@@ -48,7 +46,7 @@ func hasPriority(c messages.Command) bool {
 }
 
 // append encodes a request into the outbox and returns the size of its frame. To have it written, the caller must then
-// call signal or Flush.
+// call signal.
 func (o *outbox) append(id messages.ID, credentials []byte, r messages.Request) (size int64, err error) {
 	if hasPriority(r.Command()) {
 		before := len(o.priority)
@@ -108,21 +106,11 @@ func (c *Conn) writeLoop() {
 		runtime.Gosched()
 
 		c.mu.Lock()
-		if c.out.busy { // Flush is writing; it will wake this loop again if data is left to write
-			c.mu.Unlock()
-			continue
-		}
-		unflushed := c.out.unflushed
-		c.out.unflushed = nil
 		frames, c.out.frames = c.out.frames, frames[:0]
 		splits, c.out.splits = c.out.splits, splits[:0]
 		c.out.busy = true
 		c.out.sendTime = 0
 		c.mu.Unlock()
-
-		if !c.write(unflushed, &c.written) {
-			return
-		}
 
 		// Heartbeats and read requests must not wait behind large appends, so send them between the parts of this
 		// buffer.
@@ -165,43 +153,8 @@ func (c *Conn) writeLoop() {
 	}
 }
 
-// Flush writes the queued requests directly if the socket accepts them without blocking, which saves waking a goroutine
-// for a few small frames. The write loop writes whatever remains, and everything if it is already busy or a lot is
-// queued.
-func (c *Conn) Flush() {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-
-	o := &c.out
-	if c.direct == nil || o.busy || len(o.unflushed) > 0 || len(o.priority) > 0 || len(o.frames) > writeChunk {
-		o.signal()
-		return
-	}
-
-	frames := o.frames
-	o.frames = o.spare
-	o.spare = nil
-	o.busy = true
-	o.sendTime = 0
-	c.mu.Unlock()
-
-	c.writes.Add(1)
-	n := c.direct.write(frames)
-	c.sent.Add(int64(n))
-	c.written.Add(int64(n))
-
-	c.mu.Lock()
-	o.busy = false
-	if n < len(frames) {
-		o.unflushed = frames[n:]
-	} else {
-		o.spare = frames[:0]
-	}
-
-	if len(o.unflushed)+len(o.priority)+len(o.frames) > 0 {
-		o.signal()
-	}
-}
+// Flush has the queued requests written. It does not wait for that.
+func (c *Conn) Flush() { c.out.signal() }
 
 // closeReasonTimeout is how long the read loop keeps reading after a failed write; see terminateAfterReading.
 const closeReasonTimeout = 100 * time.Millisecond

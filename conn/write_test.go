@@ -1,5 +1,3 @@
-//go:build unix
-
 package conn_test
 
 import (
@@ -44,35 +42,6 @@ func overTCP(t *testing.T, play func(nc net.Conn, r *messages.Reader)) (c *conn.
 	require.NoError(t, err)
 	t.Cleanup(func() { c.Close(); <-done; _ = l.Close() })
 	return c, func() { <-done }
-}
-
-// When Flush returns, the frames are in the socket, and no other goroutine had to write them.
-func TestFlushWritesAtOnce(t *testing.T) {
-	c, _ := overTCP(t, func(nc net.Conn, r *messages.Reader) {
-		for {
-			f, err := r.Next()
-			if err != nil {
-				return
-			}
-			b, _ := messages.AppendFrame(nil, f.ID, nil, messages.Raw(messages.StreamEventAppeared, f.Body))
-			_, _ = nc.Write(b)
-		}
-	})
-	w, k := make(waiter, 4), c.NextTicket()
-	require.NoError(t, c.Open(k, messages.Raw(messages.SubscribeToStream, nil), nil, w))
-	<-w
-	atOnce := 0
-	for range 100 {
-		before, _ := c.Bytes()
-		require.NoError(t, c.Queue(k, messages.Raw(messages.PersistentSubscriptionAckEvents, []byte("an ack")), nil))
-		c.Flush()
-		if after, _ := c.Bytes(); after > before {
-			atOnce++
-		}
-		require.Equal(t, "an ack", (<-w).body)
-	}
-	require.Positive(t, atOnce)
-	c.Close()
 }
 
 // Flush does not wait for a server that does not read. The server gets all frames in order when it reads again.
