@@ -69,7 +69,7 @@ func listenHTTP(cfg *Config) (l net.Listener, url string, err error) {
 // withBothProtocols returns a TLS configuration that supports HTTP/2 and HTTP/1.1. Like a real server, it prefers
 // HTTP/2. Otherwise, proxies such as Traefik and Caddy would forward gRPC calls over HTTP/1.1, which breaks them.
 func withBothProtocols(cfg *tls.Config) *tls.Config {
-	cfg = secure.AtLeast12(cfg)
+	cfg = cfg.Clone()
 	cfg.NextProtos = append([]string{"h2", "http/1.1"}, cfg.NextProtos...)
 
 	// A configuration that is chosen per client replaces cfg, so it needs the protocols too.

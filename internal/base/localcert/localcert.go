@@ -49,7 +49,7 @@ func New(dir string) (*Identity, error) {
 		return nil, err
 	}
 
-	trust := &tls.Config{RootCAs: x509.NewCertPool(), ServerName: "localhost", MinVersion: tls.VersionTLS12}
+	trust := &tls.Config{RootCAs: x509.NewCertPool(), ServerName: "localhost"}
 	trust.RootCAs.AddCert(authority.Leaf)
 	return &Identity{Server: &tls.Config{Certificates: []tls.Certificate{*own}}, Client: trust, CAFile: ca}, nil
 }

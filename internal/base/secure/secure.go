@@ -11,16 +11,7 @@ import (
 
 // Listen returns a listener whose connections use TLS. The handshake happens in the first Read, so that a stalled
 // client does not block Accept and is subject to the server's read deadline.
-func Listen(l net.Listener, cfg *tls.Config) net.Listener { return listener{l, AtLeast12(cfg)} }
-
-// AtLeast12 returns a copy of cfg whose MinVersion defaults to TLS 1.2.
-func AtLeast12(cfg *tls.Config) *tls.Config {
-	cfg = cfg.Clone()
-	if cfg.MinVersion == 0 {
-		cfg.MinVersion = tls.VersionTLS12
-	}
-	return cfg
-}
+func Listen(l net.Listener, cfg *tls.Config) net.Listener { return listener{l, cfg.Clone()} }
 
 type listener struct {
 	net.Listener

@@ -101,7 +101,7 @@ func (g *Gateway) Serve(ctx context.Context, l net.Listener) error {
 	g.cfg.Logger.LogAttrs(ctx, slog.LevelInfo, "gateway started",
 		slog.String("listen", l.Addr().String()), slog.Bool("tls", g.cfg.TLS != nil), slog.String("target", g.nodes.options.Target))
 	if g.cfg.TLS != nil {
-		l = secure.Listen(l, secure.AtLeast12(g.cfg.TLS))
+		l = secure.Listen(l, g.cfg.TLS)
 	}
 
 	running, stop := context.WithCancelCause(context.WithoutCancel(ctx))

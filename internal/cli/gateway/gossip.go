@@ -89,7 +89,7 @@ func (g *Gateway) serveGossip(ctx context.Context, socket net.Conn, tcp net.Addr
 		return
 	}
 	if isTLS && g.cfg.TLS != nil {
-		nc = secure.Server(nc, secure.AtLeast12(g.cfg.TLS))
+		nc = secure.Server(nc, g.cfg.TLS)
 	}
 
 	var body []byte

@@ -51,7 +51,6 @@ func (t *TLS) Config() (_ *tls.Config, err error) {
 
 func (t *TLS) load(read pemfile.ReadFunc) (*tls.Config, error) {
 	c := &tls.Config{
-		MinVersion:         tls.VersionTLS12,
 		ServerName:         t.ServerName,
 		InsecureSkipVerify: t.SkipVerify, // #nosec G402 -- the user opts in with tlsInsecureSkipVerify=true
 	}
