@@ -7,16 +7,17 @@ import (
 	"net"
 	"time"
 
-	"github.com/cenkalti/backoff/v4"
-
 	"github.com/goeventstore/eventstore/cluster"
 	"github.com/goeventstore/eventstore/internal/base/workers"
+	"github.com/goeventstore/eventstore/internal/client/retry"
 	"github.com/goeventstore/eventstore/internal/protocol/tcpext"
 	"github.com/goeventstore/eventstore/messages"
 )
 
 // Config says how a client finds a node and connects to it. Every field that is not marked optional must be set.
 type Config struct {
+	retry.Policy // its Backoff also sets the delays between dials
+
 	Addr       string           // the address that the user gave; the error of Connect avoids repeating it
 	Resolver   cluster.Resolver // returns the node to dial, and is called before each attempt
 	Preference cluster.Preference
@@ -42,8 +43,6 @@ type Config struct {
 	HeartbeatTimeout    time.Duration
 	GossipTimeout       time.Duration
 	LeaderCheckInterval time.Duration // how often a client of a cluster checks whether its node is still the leader
-	Backoff             func() backoff.BackOff
-	MaxAttempts         int // the most attempts of one call; 0 means no limit
 	MaxInFlightBytes    int
 
 	Logger  *slog.Logger   // from Workers.Logger

@@ -6,10 +6,7 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/cenkalti/backoff/v4"
-
 	"github.com/goeventstore/eventstore/conn"
-	"github.com/goeventstore/eventstore/internal/base/pause"
 	"github.com/goeventstore/eventstore/messages"
 )
 
@@ -44,31 +41,26 @@ const (
 // DoChecked makes a change. Once an attempt may have been applied, it looks for the effect before it sends the request
 // again, and before it reports a rejection. The Err of the result is nil if the change is in effect.
 func (t *Transport) DoChecked(ctx context.Context, c *Checked) Failure {
-	var f Failure
-	retryBackoff := t.Backoff()
+	loop := t.newRetryLoop()
+	last := c.firstAttempt(ctx, &loop)
+	f := last
 
-	for connection := AnyConnection; ; {
-		if f.Attempts == 0 && c.IsApplied != nil {
-			f = t.attemptUnlessApplied(ctx, c)
-		} else {
-			f = t.attempt(ctx, c, connection, f)
-		}
-		if !f.Unknown || ctx.Err() != nil || errors.Is(f.Err, ErrClosed) || errors.Is(f.Err, ErrRetriesExhausted) {
-			return f
-		}
-
-		next := t.decide(recognizable, endingOf(f.Err), f.Attempts).next
-		if err := awaitStep(ctx, next, retryBackoff); err != nil {
-			f.Err = fmt.Errorf("%w: %w", err, f.Err)
-			return f
+	for f.Unknown && ctx.Err() == nil && !errors.Is(f.Err, ErrClosed) && !errors.Is(f.Err, ErrRetriesExhausted) {
+		end := endingOf(f.Err)
+		mayResend := end.allowsResend(recognizable)
+		if mayResend && last.Unknown { // otherwise the connection was gone before the request was sent
+			if err := loop.awaitRetry(ctx, f.Err, end); err != nil {
+				f.Err = err
+				return f
+			}
 		}
 
 		// Look and resend on one connection. Otherwise we could find nothing on one node, fail over to a node that has
 		// the first attempt, and make the change there a second time.
-		connection = t.Connection()
+		connection := t.Connection()
 		finding, err := c.Look(f.Err)
 
-		mayResendUnchecked := next != giveUp && c.IsGuarded && ctx.Err() == nil && !errors.Is(err, ErrDisconnected)
+		mayResendUnchecked := mayResend && c.IsGuarded && ctx.Err() == nil && !errors.Is(err, ErrDisconnected)
 		switch {
 		case err != nil && mayResendUnchecked:
 		case err != nil:
@@ -76,46 +68,50 @@ func (t *Transport) DoChecked(ctx context.Context, c *Checked) Failure {
 			return f
 		case finding == Applied:
 			return Failure{}
-		case next == giveUp:
+		case !mayResend:
 			f.Unknown = finding != RuledOut
 			return f
 		}
+
+		last = c.attempt(ctx, &loop, connection)
+		if last.Err == nil {
+			return Failure{}
+		}
+		f.Addr = cmp.Or(last.Addr, f.Addr)
+		f.Attempts += last.Attempts
+		f.Err = last.Err
 	}
+	return f
 }
 
-// awaitStep waits for the backoff if the step has one. It returns an error if the call has to end instead.
-func awaitStep(ctx context.Context, next step, retryBackoff backoff.BackOff) error {
-	switch {
-	case next == exhausted:
-		return ErrRetriesExhausted
-	case next == resendAfterBackoff && pause.Next(ctx, retryBackoff) != nil:
-		return cmp.Or(ctx.Err(), ErrRetriesExhausted)
+// firstAttempt makes the first attempt. With c.IsApplied, it uses the connection on which that has found nothing.
+func (c *Checked) firstAttempt(ctx context.Context, loop *retryLoop) Failure {
+	if c.IsApplied == nil {
+		return c.attempt(ctx, loop, AnyConnection)
 	}
-	return nil
-}
 
-// attemptUnlessApplied makes the first attempt, on the connection on which c.IsApplied has found nothing.
-func (t *Transport) attemptUnlessApplied(ctx context.Context, c *Checked) Failure {
 	for {
-		connection := t.Connection()
+		connection := loop.t.Connection()
 		isApplied, err := c.IsApplied()
 		if isApplied || err != nil {
 			return Failure{Err: err}
 		}
 
-		f := t.attempt(ctx, c, connection, Failure{})
-		hasMoved := f.Attempts == 0 && errors.Is(f.Err, conn.ErrLost) && connection != t.Connection()
+		f := c.attempt(ctx, loop, connection)
+		hasMoved := f.Attempts == 0 && errors.Is(f.Err, conn.ErrLost) && connection != loop.t.Connection()
 		if !hasMoved {
 			return f
 		}
 	}
 }
 
-// attempt sends the request on the given connection. If that fails, the result includes the earlier attempts.
-func (t *Transport) attempt(ctx context.Context, c *Checked, connection int64, earlier Failure) Failure {
-	call := t.Begin(c.Request, c.Credentials)
+// attempt sends the request on the given connection. Its Call resends it while the server declines it, and charges that
+// to the budget of the loop.
+func (c *Checked) attempt(ctx context.Context, loop *retryLoop, connection int64) Failure {
+	call := loop.t.Begin(c.Request, c.Credentials)
 	defer call.Recycle()
 	call.OnlyOn = connection
+	call.budget = loop.budget
 
 	err := call.Do(ctx)
 	if err == nil {
@@ -126,9 +122,9 @@ func (t *Transport) attempt(ctx context.Context, c *Checked, connection int64, e
 		return Failure{}
 	}
 
-	f := call.Failure(err)
-	f.Addr = cmp.Or(f.Addr, earlier.Addr)
-	f.Attempts += earlier.Attempts
-	f.Unknown = f.Unknown || earlier.Unknown
-	return f
+	call.mu.Lock()
+	loop.budget = call.budget
+	loop.conn = call.conn
+	call.mu.Unlock()
+	return call.Failure(err)
 }

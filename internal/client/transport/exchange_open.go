@@ -1,13 +1,9 @@
 package transport
 
 import (
-	"bytes"
 	"context"
 	"errors"
-	"fmt"
 	"time"
-
-	"github.com/cenkalti/backoff/v4"
 
 	"github.com/goeventstore/eventstore/conn"
 	"github.com/goeventstore/eventstore/internal/base/pause"
@@ -16,7 +12,7 @@ import (
 )
 
 // Open sends a request with many replies, such as a subscription, and waits for the first, which the first Recv
-// returns. It renews rejected credentials once, and otherwise retries as a Call does.
+// returns. It retries and renews credentials by the same rules as a Call.
 func (s Session) Open(ctx context.Context, r messages.Request, w Window) (*Exchange, error) {
 	x, failure := s.open(ctx, r, w)
 	if failure.Err != nil {
@@ -32,53 +28,63 @@ func (s Session) open(ctx context.Context, r messages.Request, w Window) (*Excha
 		return nil, Failure{Err: err}
 	}
 
-	credentials := s.credentials
-	retryBackoff := t.Backoff()
-	renewed := false
-	for attempt := 1; ; attempt++ {
-		x, err := t.openOnce(ctx, r, w, credentials)
-		if err == nil && errors.Is(x.Err(), ErrNotAuthenticated) && !renewed {
-			renewed, err = t.renewCredentials(ctx, x.credentials)
-			if err != nil {
-				return nil, newFailure(x.Addr(), attempt, fmt.Errorf("%w: %w", x.Err(), err))
-			}
-			if renewed {
-				credentials = t.Credentials()
-				continue
-			}
+	loop := t.newRetryLoop()
+	hasAskedSupply := false
+	for attempts := 1; ; attempts++ {
+		x, err := s.openOnce(ctx, r, w)
+		if x == nil { // nothing was sent, and nothing can be
+			return nil, Failure{Attempts: attempts, Err: err}
 		}
-		if err == nil {
+
+		if err != nil {
+			failure := newFailure(x.Addr(), attempts, err)
+			failure.Unknown = endingOf(err).mayHaveApplied(kind)
+			loop.conn = x.conn
+			failure.Err = s.awaitReopen(ctx, &loop, kind, failure.Err)
+			if failure.Err != nil {
+				return nil, failure
+			}
+			hasAskedSupply = false
+			continue
+		}
+
+		// The server has replied. If that is a rejection which no other credentials can help, Recv reports it.
+		mayRenew, mustAsk := t.planRenewal(s.credentials, x.credentials, hasAskedSupply)
+		if !errors.Is(x.Err(), ErrNotAuthenticated) || !mayRenew {
 			return x, Failure{}
 		}
-
-		v := t.decide(kind, endingOf(err), attempt)
-		if ctx.Err() != nil && !errors.Is(err, ctx.Err()) {
-			err = pause.ContextError(ctx, err)
-		}
-		failure := Failure{Attempts: attempt, Err: err}
-		if x != nil { // otherwise nothing was sent
-			failure = newFailure(x.Addr(), attempt, err)
-			failure.Unknown = v.maybeApplied
-		}
-
-		if s.AfterTimeout != nil && ctx.Err() == nil && errors.Is(err, conn.ErrTimeout) {
-			if err := s.AfterTimeout(ctx); err != nil {
-				failure.Err = err
-				return nil, failure
-			}
-		}
-
+		hasOthers, err := t.renewCredentials(ctx, x.credentials, x.Err())
 		switch {
-		case v.next == giveUp, v.next == exhausted, ctx.Err() != nil:
-			return nil, failure
-		case v.next == resendAfterBackoff:
-			t.recordRejection(x.conn, err)
-			if err := t.waitForBackoff(ctx, retryBackoff, x.conn); err != nil {
-				failure.Err = fmt.Errorf("%w: %w", err, failure.Err)
-				return nil, failure
-			}
+		case err != nil:
+			return nil, newFailure(x.Addr(), attempts, err)
+		case !hasOthers:
+			return x, Failure{}
+		}
+		hasAskedSupply = hasAskedSupply || mustAsk
+		_ = loop.budget.Spend(t.Policy) // a retry with new credentials is made regardless
+	}
+}
+
+// awaitReopen waits until Open may follow an attempt that has failed with cause, or returns the error of Open.
+func (s Session) awaitReopen(ctx context.Context, loop *retryLoop, kind callKind, cause error) error {
+	end := endingOf(cause)
+	switch {
+	case errors.Is(cause, ctx.Err()):
+		return cause
+	case ctx.Err() != nil:
+		return pause.ContextError(ctx, cause)
+	case end == declined:
+		s.t.recordRejection(loop.conn, cause)
+	case s.AfterTimeout != nil && errors.Is(cause, conn.ErrTimeout):
+		if err := s.AfterTimeout(ctx); err != nil {
+			return err
 		}
 	}
+
+	if !end.allowsResend(kind) {
+		return cause
+	}
+	return loop.awaitRetry(ctx, cause, end)
 }
 
 // checkOpen returns why the request must not be sent, or nil.
@@ -94,38 +100,10 @@ func (s Session) checkOpen(ctx context.Context, kind callKind, w Window) error {
 	return s.t.checkCredentials(ctx, s.credentials)
 }
 
-// waitForBackoff sleeps for the next backoff interval, to give a server time to recover. It returns early if the client
-// stops using the given connection to that server.
-func (t *Transport) waitForBackoff(ctx context.Context, retryBackoff backoff.BackOff, from *connection) error {
-	d := retryBackoff.NextBackOff()
-	if d == backoff.Stop {
-		return pause.ErrStopped
-	}
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-
-	for {
-		t.mu.Lock()
-		changed := t.changed
-		hasMoved := t.live.Load() != from
-		t.mu.Unlock()
-		if hasMoved {
-			return nil
-		}
-
-		select {
-		case <-changed:
-		case <-timer.C:
-			return nil
-		case <-ctx.Done():
-			return ctx.Err()
-		}
-	}
-}
-
 // openOnce makes one attempt to start a request with many replies, and waits for the first. On error it may still
 // return the Exchange, already ended, so that the caller can tell which connection failed.
-func (t *Transport) openOnce(ctx context.Context, r messages.Request, w Window, credentials []byte) (*Exchange, error) {
+func (s Session) openOnce(ctx context.Context, r messages.Request, w Window) (*Exchange, error) {
+	t := s.t
 	if t.draining.Load() {
 		return nil, ErrClosed
 	}
@@ -134,13 +112,13 @@ func (t *Transport) openOnce(ctx context.Context, r messages.Request, w Window, 
 		return nil, err
 	}
 
-	credentials = t.credentials.Or(credentials) // read them after connecting, which may have fetched new ones
+	credentials := t.credentials.Or(s.credentials) // read them after connecting, which may have fetched new ones
 	x := &Exchange{
 		t:           t,
 		conn:        c,
 		ticket:      c.NextTicket(),
 		credentials: credentials,
-		renewable:   t.Supply != nil && bytes.Equal(credentials, t.Credentials()),
+		renewable:   t.isRenewable(s.credentials),
 		window:      w,
 		opened:      time.Now(),
 		arrived:     make(chan struct{}, 1),

@@ -77,39 +77,19 @@ func endingOf(err error) ending {
 	return rejected
 }
 
-// step is what follows a failed attempt.
-type step int
-
-const (
-	giveUp    step = iota
-	exhausted      // another attempt would be safe, but none is left
-	resend
-	resendAfterBackoff // which gives the server time to recover
-)
-
-// verdict is what a failed attempt means for its call.
-type verdict struct {
-	next         step
-	maybeApplied bool // the attempt may have changed what the server stores
+// mayHaveApplied reports whether an attempt with this ending may have changed what the server stores.
+func (e ending) mayHaveApplied(kind callKind) bool {
+	return kind != query && e != rejected && e != declined
 }
 
-// decide is the only function that decides whether a request is sent again, and whether a failed attempt may have been
-// applied. attempts includes the failed one. tests/rules/calls_test.go has the table.
-func (t *Transport) decide(kind callKind, end ending, attempts int) verdict {
-	mayHaveRun := end != rejected && end != declined
-	v := verdict{maybeApplied: mayHaveRun && kind != query}
-
-	switch {
-	case end == rejected, end == unusable: // another attempt would end the same way
-		v.next = giveUp
-	case v.maybeApplied && kind == blind:
-		v.next = giveUp
-	case t.MaxAttempts > 0 && attempts >= t.MaxAttempts:
-		v.next = exhausted
-	case end == unanswered: // the timeout or the reconnect has been delay enough
-		v.next = resend
-	default:
-		v.next = resendAfterBackoff
-	}
-	return v
+// allowsResend reports whether it is safe and useful to send a request again after this ending.
+// tests/rules/calls_test.go has the table.
+func (e ending) allowsResend(kind callKind) bool {
+	wouldEndAlike := e == rejected || e == unusable
+	mayApplyTwice := kind == blind && e.mayHaveApplied(kind)
+	return !wouldEndAlike && !mayApplyTwice
 }
+
+// needsBackoff reports whether the server gets time to recover before the next attempt. After a timeout or a lost
+// connection, there has been delay enough.
+func (e ending) needsBackoff() bool { return e != unanswered }
