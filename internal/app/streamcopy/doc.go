@@ -12,7 +12,7 @@
 //  3. Find out what the sink would reject or expose (server_sink_check.go, access.go). Nothing has been
 //     written at this point, and a dry run ends here.
 //  4. Write each stream's metadata, and a filler for each event that is no longer readable. Then read the source again,
-//     and write the missing events and deletes in order (pipeline.go).
+//     and write the missing events and deletes in order (pipeline.go, chain.go).
 //  5. Read back what was written, and compare each stream with the source. Options.Verify can add an independent check.
 //
 // A run needs no state file, because every append has an exact expected version and the source's event IDs, and step 2

@@ -10,7 +10,6 @@ import (
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/app/engine"
 	"github.com/goeventstore/eventstore/internal/app/private"
-	"github.com/goeventstore/eventstore/internal/client/transport"
 	"github.com/goeventstore/eventstore/messages"
 )
 
@@ -35,7 +34,7 @@ const noteNoPipeline = "the target can reorder pipelined appends, " +
 type pipeline struct {
 	probed, keepsOrder bool // whether the server was tested, and whether it keeps pipelined appends in order
 
-	chain     *transport.Chain // sends appends in order on one connection; nil at the start of each copy pass
+	chain     *chain // sends appends in order on one connection; nil at the start of each copy pass
 	inFlight  appendQueue
 	confirmed appendQueue      // holds recently acknowledged appends; a failover can still lose them, so we may resend
 	latest    *pipelinedAppend // the confirmed append with the highest position
@@ -72,14 +71,14 @@ type pipelinedAppend struct {
 	stream   string // the stream to append to; for a soft delete, the metadata stream
 	number   int64
 	event    eventstore.EventData
-	link     *transport.Link // the pending request; nil if the append has not been sent
-	position int64           // where the server stored it in the log; not positive if unknown
-	repeated bool            // this is a resend of a confirmed write, which a failover may have lost
+	link     *chainLink // the pending request; nil if the append has not been sent
+	position int64      // where the server stored it in the log; not positive if unknown
+	repeated bool       // this is a resend of a confirmed write, which a failover may have lost
 }
 
 func (a *pipelinedAppend) isDelete() bool  { return a.stream != a.s.Name }
-func (a *pipelinedAppend) isStored() bool  { return a.link != nil && a.link.Stored }
-func (a *pipelinedAppend) isPending() bool { return a.link != nil && !a.link.Done() }
+func (a *pipelinedAppend) isStored() bool  { return a.link != nil && a.link.stored }
+func (a *pipelinedAppend) isPending() bool { return a.link != nil && !a.link.done.Load() }
 
 func (a *pipelinedAppend) String() string {
 	if a.isDelete() {
@@ -108,7 +107,7 @@ func (t *ServerSink) checkPipeline(ctx context.Context, p *Plan) (err error) {
 	ctx, cancel := context.WithTimeout(ctx, CallTimeout)
 	defer cancel()
 	t.probed = true
-	t.keepsOrder, err = private.Session(t.Client, t.CallOptions()).KeepsOrder(ctx, t.IsAdmin)
+	t.keepsOrder, err = keepsOrder(ctx, private.Session(t.Client, t.CallOptions()), t.IsAdmin)
 	if err == nil && !t.keepsOrder {
 		p.NoteText(noteNoPipeline)
 	}
@@ -164,7 +163,7 @@ func (t *ServerSink) send(a *pipelinedAppend) {
 	if e.JSON {
 		event.ContentType = 1
 	}
-	a.link = t.chain.Send(&messages.Append{Stream: a.stream, Expected: a.number - 1, Events: []messages.NewEvent{event}})
+	a.link = t.chain.send(&messages.Append{Stream: a.stream, Expected: a.number - 1, Events: []messages.NewEvent{event}})
 }
 
 // drain waits until no append is in flight.
@@ -188,7 +187,7 @@ func (t *ServerSink) confirm(ctx context.Context, p *Plan) error {
 
 	a := t.inFlight.pop()
 	if a.isStored() {
-		a.position = a.link.Position
+		a.position = a.link.position
 	} else if a.s.Err == nil {
 		if err := t.restart(ctx, p, a); err != nil {
 			return err
@@ -239,7 +238,7 @@ func (t *ServerSink) rewind() {
 func wait(ctx context.Context, appends ...*pipelinedAppend) error {
 	for _, a := range appends {
 		if a.link != nil {
-			if err := a.link.Wait(ctx); err != nil {
+			if err := a.link.wait(ctx); err != nil {
 				return err
 			}
 		}
@@ -256,7 +255,7 @@ func (t *ServerSink) restart(ctx context.Context, p *Plan, a *pipelinedAppend) e
 
 	// Start a new chain, which is a series of appends that fails if the client reconnects. We need to notice any
 	// reconnect, even during the write below, because a new leader may have lost our recent appends.
-	t.chain = private.Session(t.Client, t.CallOptions()).Chain()
+	t.chain = newChain(private.Session(t.Client, t.CallOptions()))
 	if err := t.storeAlone(ctx, a); err != nil {
 		if i := slices.IndexFunc(t.inFlight.appends, (*pipelinedAppend).isStored); i >= 0 && !eventstore.MaybeApplied(err) {
 			_ = p.outOfOrder(a.s, fmt.Sprintf("the target rejected %v but stored %s", a, storedOf(t.inFlight.appends[i:])))

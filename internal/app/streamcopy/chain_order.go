@@ -1,20 +1,21 @@
-package transport
+package streamcopy
 
 import (
 	"context"
 	"math"
 	"strconv"
 
+	"github.com/goeventstore/eventstore/internal/client/transport"
 	"github.com/goeventstore/eventstore/messages"
 )
 
-// KeepsOrder reports whether the server stores the appends of a Chain in their order, also between streams. admin says
+// keepsOrder reports whether the server stores the appends of a chain in their order, also between streams. admin says
 // that the user is an administrator. See docs/maintainers/protocol.md, "Ordering and correlation".
-func (s Session) KeepsOrder(ctx context.Context, admin bool) (bool, error) {
-	// Answer without testing the server if we can. A Chain requires the leader, so the answer is no for a session that
+func keepsOrder(ctx context.Context, s transport.Session, admin bool) (bool, error) {
+	// Answer without testing the server if we can. A chain requires the leader, so the answer is no for a session that
 	// accepts any node. Otherwise it is yes if the protocol itself guarantees the order.
-	if !s.needsLeader || s.t.Protocol().Chains {
-		return s.needsLeader, nil
+	if !s.NeedsLeader() || s.Protocol().Chains {
+		return s.NeedsLeader(), nil
 	}
 
 	for attempt := 1; ; attempt++ {
@@ -23,7 +24,7 @@ func (s Session) KeepsOrder(ctx context.Context, admin bool) (bool, error) {
 			return since20 && admin, err
 		}
 
-		keeps, known, err := s.probeOrder(ctx)
+		keeps, known, err := probeOrder(ctx, newChain(s))
 		if known || err != nil || attempt == orderAttempts {
 			return keeps, err
 		}
@@ -41,20 +42,19 @@ const (
 // probeOrder tests whether appends to different streams stay in order. Before 20.6, that depends on the server's
 // BetterOrdering option. We send empty appends with an impossible expected version, and check that the rejections come
 // back in the order of sending. known is false if a reply is missing or unusable.
-func (s Session) probeOrder(ctx context.Context) (keeps, known bool, err error) {
-	c := s.Chain()
-	if c.Broken() {
+func probeOrder(ctx context.Context, c *chain) (keeps, known bool, err error) {
+	if c.isBroken() {
 		return false, false, nil
 	}
 
-	links := make([]*Link, orderProbes)
+	links := make([]*chainLink, orderProbes)
 	for i := range links {
-		links[i] = c.send(&messages.Append{Stream: "order-question-" + strconv.Itoa(i), Expected: math.MaxInt32 - 1})
+		links[i] = c.sendRegardless(&messages.Append{Stream: "order-question-" + strconv.Itoa(i), Expected: math.MaxInt32 - 1})
 	}
 
 	keeps, known = true, true
 	for i, l := range links {
-		if err := l.Wait(ctx); err != nil {
+		if err := l.wait(ctx); err != nil {
 			return false, false, err
 		}
 		keeps = keeps && l.reply == int64(i+1)
