@@ -10,6 +10,7 @@ import (
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/app/bookkeeping"
 	"github.com/goeventstore/eventstore/internal/app/groupconfig"
+	"github.com/goeventstore/eventstore/internal/base/wake"
 )
 
 const (
@@ -98,13 +99,8 @@ func (s *Subscription) fetchSettingsIfUnknown(ctx context.Context) {
 
 // signalSettingsWanted tells Run to read the settings, if they matter for the size of the window. The caller holds mu.
 func (s *Subscription) signalSettingsWanted() {
-	if !s.sizing.needsSettings() {
-		return
-	}
-
-	select {
-	case s.settings.wanted <- struct{}{}:
-	default:
+	if s.sizing.needsSettings() {
+		wake.Up(s.settings.wanted)
 	}
 }
 

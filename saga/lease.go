@@ -73,9 +73,9 @@ func (l *sharedLease) setTerm(t *term) {
 	l.changed = make(chan struct{})
 }
 
-// mayHandOver implements sagalink.Role.MayHandOver. A step that keeps failing offers the lease about once a minute, which
-// would interrupt a slow call each time. So the offer is put off until no call is under way, or those that were under way
-// at first have had their time.
+// mayHandOver implements sagalink.Role.MayHandOver. A step that keeps failing offers the lease about once a minute,
+// which would interrupt a slow call each time. So the offer is put off until no call is under way, or those that were
+// under way at first have had their time.
 func (l *sharedLease) mayHandOver() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -12,12 +12,14 @@ import (
 	"github.com/goeventstore/eventstore/internal/app/ordering"
 	"github.com/goeventstore/eventstore/internal/app/sagalink"
 	"github.com/goeventstore/eventstore/internal/base/throttle"
+	"github.com/goeventstore/eventstore/internal/base/wake"
 )
 
 // list stores the times of a deadline in a stream, so that a start need not read the aggregates. It is only a cache.
 //
 //   - Each record has the times that have changed. When a third of them are obsolete, the list is written anew.
-//   - The replica that wrote the last record writes the next. Another takes over if it has work, and the stream is quiet.
+//   - The replica that wrote the last record writes the next. Another takes over if it has work, and the stream is
+//     quiet.
 //   - The times belong to one build. Another build starts with them, but its writer scans all aggregates.
 //   - The records say how far that scan is, so the next writer continues it. The other replicas take its times.
 //
@@ -76,12 +78,7 @@ func loadList(ctx context.Context, d *deadline) (*list, error) {
 // isCurrent reports whether the stored list covers all aggregates for this build.
 func (l *list) isCurrent() bool { return l.head.Build == l.build && l.head.Scan == nil }
 
-func (l *list) wakeUp() {
-	select {
-	case l.wake <- struct{}{}:
-	default:
-	}
-}
+func (l *list) wakeUp() { wake.Up(l.wake) }
 
 func (l *list) run(ctx context.Context) error {
 	s := l.deadline.saga
@@ -95,7 +92,8 @@ func (l *list) run(ctx context.Context) error {
 		switch err := l.sync(ctx); {
 		case err == nil:
 			failing.Over()
-		case isPermanent(err) && !errors.Is(err, eventstore.ErrNotAuthenticated): // listeners outlast new credentials too
+		case isPermanent(err) && !errors.Is(err, eventstore.ErrNotAuthenticated):
+			// Rejected credentials are left out, because listeners outlast a change of credentials too.
 			return s.logFailure(ctx, err)
 		default:
 			s.warnOfFailure(ctx, &failing, "save its deadlines", err)
@@ -164,7 +162,8 @@ func (l *list) isTurn(at eventstore.Checkpoint) bool {
 		return false
 	case l.isWriter:
 		return true
-	case needsScan && l.head.Scan == nil: // two builds must not take turns at scanning, so only a finished list is taken at once
+	case needsScan && l.head.Scan == nil:
+		// Two builds must not take turns at scanning, so only a finished list is taken at once.
 		return true
 	case l.waitsSince.IsZero():
 		l.waitsSince = time.Now()

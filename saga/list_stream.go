@@ -19,8 +19,8 @@ type listRecord struct {
 	Times listTimes `json:"times,omitzero"`
 }
 
-// listTimes is stored as a JSON object with the time of each key, or 0 if it no longer has one. It is a slice, because to
-// fill a map for each record would take a third of a start.
+// listTimes is stored as a JSON object with the time of each key, or 0 if it no longer has one. It is a slice, because
+// to fill a map for each record would take a third of a start.
 type listTimes []alarm
 
 func (times listTimes) IsZero() bool { return len(times) == 0 }
@@ -102,8 +102,8 @@ type listStream struct {
 // next returns the number of the next record.
 func (s *listStream) next() int64 { return s.last + 1 }
 
-// skipToFirst lets the next read begin at the first record that counts. Earlier ones remain if the user may not truncate.
-// It returns how many times to expect.
+// skipToFirst lets the next read begin at the first record that counts. Earlier ones remain if the user may not
+// truncate. It returns how many times to expect.
 func (s *listStream) skipToFirst(ctx context.Context) (open int, _ error) {
 	s.last = -1
 	e, err := s.server.LastEvent(ctx, s.name, fromLeader)
@@ -242,7 +242,8 @@ func (s *listStream) append(
 func keysOfRecord(keys []string) int {
 	size := 0
 	for i, key := range keys {
-		if size += len(key) + bytesOfTime; size > keyBytesPerRecord && i > 0 {
+		size += len(key) + bytesOfTime
+		if size > keyBytesPerRecord && i > 0 {
 			return i
 		}
 	}

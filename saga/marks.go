@@ -12,8 +12,8 @@ import (
 // marks records the decisions that had no events. They have no other place for their ID, and a repeat would decide on a
 // later state. Each mark is the only event of its own stream.
 //
-// To look for a mark before each command would cost a read. But a mark follows its cause in the log, and only the holder
-// of the lease writes marks. So that holder finds the last mark once, and looks for none for later events.
+// To look for a mark before each command would cost a read. But a mark follows its cause in the log, and only the
+// holder of the lease writes marks. So that holder finds the last mark once, and looks for none for later events.
 type marks struct {
 	server server
 	prefix string // of the streams

@@ -46,8 +46,8 @@ func (s *Saga) register(ctx context.Context) error {
 	return err
 }
 
-// inherit returns the entry for the steps of a lane in the first roster. If the lane or the saga already has a checkpoint,
-// as from a hand-written saga, the steps continue there. Otherwise they get the entry fresh.
+// inherit returns the entry for the steps of a lane in the first roster. If the lane or the saga already has a
+// checkpoint, as from a hand-written saga, the steps continue there. Otherwise they get the entry fresh.
 func (s *Saga) inherit(ctx context.Context, l *lane, fresh entry) (entry, error) {
 	for _, name := range []string{l.name, s.cfg.Name} {
 		_, err := s.cfg.Store.Load(ctx, name)

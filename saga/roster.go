@@ -71,8 +71,8 @@ func (r *roster) clone() *roster {
 	return &roster{Origin: r.Origin, Steps: steps, version: r.version}
 }
 
-// takenOver returns the roster for a release that has just taken the lease, and the checkpoints to which it must move its
-// listeners afterwards. own has the listener of each of its steps.
+// takenOver returns the roster for a release that has just taken the lease, and the checkpoints to which it must move
+// its listeners afterwards. own has the listener of each of its steps.
 func (r *roster) takenOver(own map[string]string, stored map[string]sagalink.Progress) (*roster, map[string]eventstore.Checkpoint) {
 	next := r.clone()
 	for name, e := range r.Steps {
@@ -116,9 +116,9 @@ func (r *roster) awaits(listener string) bool {
 	return false
 }
 
-// settled returns the roster without the checkpoints of steps that their listeners have reached. The listeners must have
-// been moved as takenOver has said for own. Other steps keep their checkpoints even if they name one of those listeners,
-// as they do after a late write of a replica that has lost the lease.
+// settled returns the roster without the checkpoints of steps that their listeners have reached. The listeners must
+// have been moved as takenOver has said for own. Other steps keep their checkpoints even if they name one of those
+// listeners, as they do after a late write of a replica that has lost the lease.
 func (r *roster) settled(own map[string]string, reached map[string]eventstore.Checkpoint) *roster {
 	next := r.clone()
 	for name, e := range r.Steps {
@@ -134,7 +134,9 @@ func (r *roster) settled(own map[string]string, reached map[string]eventstore.Ch
 
 func (r *roster) equals(other *roster) bool {
 	return r.Origin == other.Origin && maps.EqualFunc(r.Steps, other.Steps, func(a, b entry) bool {
-		hasSameAt := a.At == b.At || (a.At != nil && b.At != nil && *a.At == *b.At)
-		return hasSameAt && a.Since == b.Since && a.Listener == b.Listener
+		if a.At != nil && b.At != nil && *a.At == *b.At {
+			a.At = b.At // so that == compares the checkpoints, and not their addresses
+		}
+		return a == b
 	})
 }

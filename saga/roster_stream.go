@@ -13,8 +13,8 @@ import (
 // rosterStream stores a roster with each change. The last one counts, but all must be kept: after a copy to another
 // server, a step starts at the first roster that lists it.
 //
-// The first roster is empty. Its time in milliseconds is the origin, which identifies the log, because a copy gives each
-// event a new time and a new position. A checkpoint that was stored with another origin means nothing.
+// The first roster is empty. Its time in milliseconds is the origin, which identifies the log, because a copy gives
+// each event a new time and a new position. A checkpoint that was stored with another origin means nothing.
 type rosterStream struct {
 	server server
 	name   string

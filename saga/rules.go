@@ -21,7 +21,8 @@ import (
 //
 // list only lists the commands. It must have no side effects, because it can run many times for one event, in any
 // replica and concurrently. Make the keys of the commands from parts of the event that never change and cannot be
-// erased. A changed list acts anew on events that are repeated: those of the last second before a crash, or of a replay.
+// erased. A changed list acts anew on events that are repeated: those of the last second before a crash, or of a
+// replay.
 //
 // All steps of a saga carry out their commands in the order of the log; see [Config.OnFailure]. An event whose type no
 // rule's registry has counts as a failure, so that it waits for a release that knows it. A step that a release removes
@@ -43,10 +44,10 @@ func On[T any](from, to Category, list func(c *Step, e typed.Event[T])) Rule {
 // it has an outcome, because one that has failed may have had its effect. To stop waiting for it, declare a [Deadline].
 // To stop trying, let f read the state and return an outcome.
 //
-// The calls to one category run concurrently, and those of one stream key in the order of the log. After three failures,
-// a key is held and retried each minute; see [listener.RetryThenHold]. Once 100 keys are held, further failing calls
-// are retried about every 30 s, and about 1,000 events later, all calls to that category wait. No other rule waits for
-// them, so give each system its own category.
+// The calls to one category run concurrently, and those of one stream key in the order of the log. After three
+// failures, a key is held and retried each minute; see [listener.RetryThenHold]. Once 100 keys are held, further
+// failing calls are retried about every 30 s, and about 1,000 events later, all calls to that category wait. No other
+// rule waits for them, so give each system its own category.
 func Call[T, E any](
 	from Category, to *eventsrc.Stream[E], timeout time.Duration,
 	f func(ctx context.Context, e typed.Event[T], idempotencyKey string) (E, error), opts ...Option,
@@ -111,19 +112,19 @@ func (s *Saga) laneOfCalls(category string) *lane {
 // The zero time means never, and so does any other time before 1970. So any event can set, move or cancel the deadline.
 // It covers the aggregates that exist already. The name has at most 200 bytes, and must never change.
 //
-// The decision runs when the clocks of both the replica and the server have reached the time, and the steps of [On] have
-// carried out their commands to the aggregate for all events that were stored by that time, even if it is long past.
-// It does not wait for a [Call], so let the aggregate answer a late outcome. While the steps are more than 10,000 such
-// commands behind, all deadlines of the category wait.
+// The decision runs when the clocks of both the replica and the server have reached the time, and the steps of [On]
+// have carried out their commands to the aggregate for all events that were stored by that time, even if it is long
+// past. It does not wait for a [Call], so let the aggregate answer a late outcome. While the steps are more than 10,000
+// such commands behind, all deadlines of the category wait.
 //
 // If decide returns no events, it runs again after the aggregate's next event, and in the next build of the program.
 // Otherwise it runs again only after an event has changed the time. So declare one deadline for each purpose if their
 // times can be equal. Both functions can run many times and in any replica, so they must have no side effects.
 //
-// Let due depend on the state alone. A time that it takes from time.Now would never come, so store the time in an event,
-// and put a grace period into an event or a constant. A new build reads each aggregate once in the background, in case it
-// has changed due, but a changed setting is no new build. A time that a build has made earlier is late until that scan
-// reaches its aggregate.
+// Let due depend on the state alone. A time that it takes from time.Now would never come, so store the time in an
+// event, and put a grace period into an event or a constant. A new build reads each aggregate once in the background,
+// in case it has changed due, but a changed setting is no new build. A time that a build has made earlier is late until
+// that scan reaches its aggregate.
 //
 // Each replica keeps all open deadlines in memory. The view must not have [eventsrc.ViewConfig.Keys].
 func Deadline[E, A any](view *eventsrc.View[E, A], name string, due func(A) time.Time, decide func(a A, now time.Time) []E) Rule {

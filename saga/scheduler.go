@@ -77,7 +77,8 @@ func (s *scheduler) runRound(ctx context.Context, tasks []task, running *sync.Wa
 	times := &s.deadline.times
 	h, err := s.horizonFor(ctx, tasks)
 
-	// Each replica takes equal times in another order, so that they share the work instead of racing for each aggregate.
+	// Each replica takes equal times in another order, so that they share the work instead of racing for each
+	// aggregate.
 	rand.Shuffle(len(tasks), func(i, j int) { tasks[i], tasks[j] = tasks[j], tasks[i] })
 	slices.SortStableFunc(tasks, func(a, b task) int { return cmp.Compare(a.at, b.at) })
 

@@ -15,9 +15,9 @@ import (
 
 // takeover brings the roster and the checkpoints in line with the steps of this release, once it has the lease.
 //
-// A step's own checkpoint is stored before its listener moves, and is removed only after that, so a crash in between does
-// no harm. A replica that has lost the lease cannot remove one, because its successor changes the roster first if it has
-// other steps.
+// A step's own checkpoint is stored before its listener moves, and is removed only after that, so a crash in between
+// does no harm. A replica that has lost the lease cannot remove one, because its successor changes the roster first if
+// it has other steps.
 type takeover struct {
 	saga  *Saga
 	lease sagalink.Store
@@ -149,7 +149,8 @@ func (t *takeover) loadProgress(ctx context.Context, r *roster, stores map[strin
 	return stored, nil
 }
 
-// storedProgress loads the progress of a lane. The checkpoint End, which a program can save, becomes the end of the log.
+// storedProgress loads the progress of a lane. The checkpoint End, which a program can save, becomes the end of the
+// log.
 func (l *lane) storedProgress(ctx context.Context, store sagalink.Store) (_ sagalink.Progress, exists bool, _ error) {
 	progress, exists, err := l.listener.Stored(ctx, store)
 	if err != nil || !progress.At.IsEnd() {

@@ -7,6 +7,7 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/app/checkpoints"
+	"github.com/goeventstore/eventstore/internal/base/wake"
 )
 
 const (
@@ -32,7 +33,8 @@ type timetable struct {
 	// scanned has the keys that the scan is reading, unless they have since got a newer time.
 	scanned map[string]bool
 
-	// wake tells the scheduler that there may be earlier work. Each change sends without blocking, and it is never closed.
+	// wake tells the scheduler that there may be earlier work. Each change sends without blocking, and it is never
+	// closed.
 	wake chan struct{}
 }
 
@@ -91,7 +93,8 @@ func (t *timetable) set(key string, at, now instant) {
 		t.startLook(key, now)
 	default:
 		delete(t.looks, key)
-		if isSoon && (!hadAlarm || l != nil) {
+		lacksAlarm := !hadAlarm || l != nil
+		if isSoon && lacksAlarm {
 			t.setAlarm(key, at)
 		}
 	}
@@ -108,21 +111,14 @@ func (t *timetable) startLook(key string, since instant) {
 	if !l.isTaken {
 		l.isTaken = true
 		t.ready = append(t.ready, l)
-		t.signal()
+		wake.Up(t.wake)
 	}
 }
 
 func (t *timetable) setAlarm(key string, at instant) {
 	heap.Push(&t.soon, alarm{key, at})
 	if t.soon[0].at == at {
-		t.signal()
-	}
-}
-
-func (t *timetable) signal() {
-	select {
-	case t.wake <- struct{}{}:
-	default:
+		wake.Up(t.wake)
 	}
 }
 
@@ -136,7 +132,8 @@ func (t *timetable) advance(now instant) {
 		a := heap.Pop(&t.soon).(alarm)
 		l := t.looks[a.key]
 		isRetry := l != nil && l.retryAt == a.at
-		if isRetry || (l == nil && t.times[a.key] == a.at) {
+		isFirstLook := l == nil && t.times[a.key] == a.at
+		if isRetry || isFirstLook {
 			t.startLook(a.key, a.at)
 		}
 	}
@@ -212,8 +209,8 @@ func (t *timetable) finish(l *look, at instant) {
 	t.endLook(l, now)
 }
 
-// postpone lets a look run again after a pause that doubles up to longest, or at once if the aggregate has changed. With
-// many looks the pause can be longer, so that there are about a thousand retries a second.
+// postpone lets a look run again after a pause that doubles up to longest, or at once if the aggregate has changed.
+// With many looks the pause can be longer, so that there are about a thousand retries a second.
 func (t *timetable) postpone(l *look, longest time.Duration, reason error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

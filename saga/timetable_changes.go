@@ -47,7 +47,8 @@ func (t *timetable) scan(key string, read func() (at instant, isValid bool)) {
 
 	isNewest := t.scanned[key]
 	delete(t.scanned, key)
-	if isValid && isNewest && (at != never || t.times[key] != never) {
+	isOrWasOpen := at != never || t.times[key] != never
+	if isValid && isNewest && isOrWasOpen {
 		t.set(key, at, now())
 		t.noteChange(key, eventstore.Start)
 	}

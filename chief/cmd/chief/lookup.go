@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"google.golang.org/grpc/resolver"
+
+	"github.com/goeventstore/eventstore/internal/base/wake"
 )
 
 // These intervals control how often a handler's host name is resolved. lookupRetryInterval applies after a failed
@@ -88,10 +90,7 @@ type hostResolver struct {
 
 // ResolveNow requests an early lookup without blocking. gRPC calls it when a connection has failed.
 func (r *hostResolver) ResolveNow(resolver.ResolveNowOptions) {
-	select {
-	case r.failed <- struct{}{}:
-	default:
-	}
+	wake.Up(r.failed)
 }
 
 // Close implements resolver.Resolver.

@@ -7,7 +7,8 @@ import (
 	"time"
 )
 
-// IDPrefix begins the request ID of each event that a saga stores. eventsrc.RequestID refuses it. It is a stored format.
+// IDPrefix begins the request ID of each event that a saga stores. eventsrc.RequestID refuses it. It is a stored
+// format.
 const IDPrefix = "$saga/"
 
 // Mark is embedded in eventsrc.Stream and eventsrc.View. It makes them Marked without giving them an exported method.

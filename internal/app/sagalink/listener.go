@@ -56,10 +56,11 @@ type Store interface {
 type Listener interface {
 	// Public returns the *listener.Listener.
 	Public() any
-	// Progress says how far the listener is: from memory while it is subscribed in this process, or else from its store.
+	// Progress says how far the listener is: from memory while it is subscribed in this process, or else from its
+	// store.
 	Progress(ctx context.Context) (Progress, error)
-	// Reached searches for the oldest event that the listener holds or has yet to handle, and returns a checkpoint before
-	// it. Progress can be earlier, because it passes the events that are left out only from time to time.
+	// Reached searches for the oldest event that the listener holds or has yet to handle, and returns a checkpoint
+	// before it. Progress can be earlier, because it passes the events that are left out only from time to time.
 	Reached(ctx context.Context) (eventstore.Checkpoint, error)
 	// Stored loads the progress from store, and fails if it does not belong to the history of the server.
 	Stored(ctx context.Context, store Store) (_ Progress, exists bool, _ error)

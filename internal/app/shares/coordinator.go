@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/goeventstore/eventstore/internal/base/panics"
+	"github.com/goeventstore/eventstore/internal/base/wake"
 )
 
 // Work is what a worker does.
@@ -192,9 +193,4 @@ func (c *Coordinator[K, J]) stopWorkers(limit time.Duration) {
 }
 
 // Wake makes the next step follow at once.
-func (c *Coordinator[K, J]) Wake() {
-	select {
-	case c.wake <- struct{}{}:
-	default:
-	}
-}
+func (c *Coordinator[K, J]) Wake() { wake.Up(c.wake) }

@@ -21,11 +21,11 @@ func (l *storedListener) worksUnderLeader() bool { return l.Listener != nil && l
 // holder returns the record that says which instance has last run the listener, and until when.
 func (l *storedListener) holder() *storedListener { return cmp.Or(l.leader, l) }
 
-// readCalls sets l to the state of a listener of calls, given the last record in one of its streams. If that fails, l is
-// unchanged.
+// readCalls sets l to the state of a listener of calls, given the last record in one of its streams. If that fails, l
+// is unchanged.
 //
-// The report of such a listener says how it is doing, because its checkpoint's record changes only with a save. The lease
-// of its leader says whether it runs, if that is in a StreamStore on this server.
+// The report of such a listener says how it is doing, because its checkpoint's record changes only with a save. The
+// lease of its leader says whether it runs, if that is in a StreamStore on this server.
 func (k *check) readCalls(ctx context.Context, found, l *storedListener) error {
 	own := *found
 	if !own.isReport() {
@@ -44,7 +44,7 @@ func (k *check) readCalls(ctx context.Context, found, l *storedListener) error {
 
 	if d := own.Listener; d.StorePrefix != "" {
 		leader, err := k.readStream(ctx, d.StorePrefix+d.Leader)
-		if err != nil && !errors.Is(err, eventstore.ErrAccessDenied) { // the report alone will do, as with any other store
+		if err != nil && !errors.Is(err, eventstore.ErrAccessDenied) { // the report alone will do, as for other stores
 			return err
 		}
 		if leader.isStopped() && !own.hasOutlived(&leader) {
@@ -56,8 +56,8 @@ func (k *check) readCalls(ctx context.Context, found, l *storedListener) error {
 	return nil
 }
 
-// hasOutlived reports whether the listener has written its record after the lease in the record of leader had ended. The
-// listener's own record then says more, such as why no instance can get the lease.
+// hasOutlived reports whether the listener has written its record after the lease in the record of leader had ended.
+// The listener's own record then says more, such as why no instance can get the lease.
 func (l *storedListener) hasOutlived(leader *storedListener) bool {
 	return l.written.Sub(leader.written).Milliseconds() > leader.TTL
 }
@@ -70,8 +70,8 @@ func (l *storedListener) deadlines() *checkpoints.Deadlines {
 	return l.Listener.Deadlines
 }
 
-// maxDeadlineSilence is how old the last report of a deadline may be. Each replica writes one every CalmReportInterval, so
-// this leaves the only replica about as long again for a restart.
+// maxDeadlineSilence is how old the last report of a deadline may be. Each replica writes one every CalmReportInterval,
+// so this leaves the only replica about as long again for a restart.
 const maxDeadlineSilence = 2 * checkpoints.CalmReportInterval
 
 // checkDeadline judges a deadline by its last report, from whichever replica that is.

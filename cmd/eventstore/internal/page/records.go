@@ -42,7 +42,8 @@ func isLibraryRecord(e *eventstore.Event) bool {
 	return false
 }
 
-// isSagaRecord reports whether e is a record in which a saga keeps its steps, its deadlines or a decision without events.
+// isSagaRecord reports whether e is a record in which a saga keeps its steps, its deadlines or a decision without
+// events.
 func isSagaRecord(e *eventstore.Event) bool {
 	return strings.HasPrefix(e.Stream, sagalink.RecordPrefix) && strings.HasPrefix(e.Type, sagalink.TypePrefix)
 }
