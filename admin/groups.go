@@ -100,9 +100,7 @@ func (s GroupSettings) ForCreate() persistent.Settings {
 	if timeout == 0 || timeout == longestTimeout {
 		timeout = persistent.Never // Older releases of this library stored "no timeout" as 0, so accept both forms.
 	}
-	if checkpointAfter == 0 {
-		checkpointAfter = persistent.Never
-	}
+	checkpointAfter = cmp.Or(checkpointAfter, persistent.Never)
 	return persistent.Settings{
 		From:            from,
 		RawLinks:        !s.ResolveLinks,

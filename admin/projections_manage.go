@@ -242,7 +242,7 @@ func (a *Admin) DeleteProjection(ctx context.Context, name string, o DeleteProje
 		rpcMethod:  "Delete",
 		rpcOptions: wire.AppendBool(options, 4, o.CheckpointStream),
 	})
-	if failure := (*StatusError)(nil); errors.As(err, &failure) && servertext.RefusesProjectionDelete(failure.Reason) {
+	if failure, ok := errors.AsType[*StatusError](err); ok && servertext.RefusesProjectionDelete(failure.Reason) {
 		failure.Reason += " (disable the projection first, even after an abort; system projections cannot be deleted)"
 	}
 	return err

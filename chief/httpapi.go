@@ -173,7 +173,7 @@ func (s *Service) readCommand(w http.ResponseWriter, r *http.Request) (*anypb.An
 		// Clear the deadline, or it would cancel the request while the command is being processed.
 		_ = connection.SetReadDeadline(time.Time{})
 	}
-	if tooLarge := (*http.MaxBytesError)(nil); errors.As(err, &tooLarge) {
+	if errors.As(err, new(*http.MaxBytesError)) {
 		return nil, httpErrorf(http.StatusRequestEntityTooLarge, codes.ResourceExhausted, "the request body exceeds the limit of %d bytes", maxBodyBytes)
 	}
 	if errors.Is(err, os.ErrDeadlineExceeded) {

@@ -2,6 +2,7 @@ package chief
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/base64"
 	"encoding/json"
@@ -31,9 +32,7 @@ func newHTTPHandler(baseURL, path string, client *http.Client) (httpHandler, err
 		return httpHandler{}, fmt.Errorf("%w: chief: a handler URL must begin with http:// or https:// and have a host", eventstore.ErrArgument)
 	}
 
-	if client == nil {
-		client = http.DefaultClient
-	}
+	client = cmp.Or(client, http.DefaultClient)
 	own := *client
 	own.CheckRedirect = func(next *http.Request, via []*http.Request) error {
 		switch {

@@ -67,8 +67,7 @@ type jsonHeader struct {
 func metaOf(m *chiefpb.MetaData) *jsonMeta {
 	meta := &jsonMeta{EntityID: m.GetEntityId(), RevisionNumber: m.GetRevisionNumber()}
 	if m.GetRevisionDate() != nil {
-		date := m.GetRevisionDate().AsTime()
-		meta.RevisionDate = &date
+		meta.RevisionDate = new(m.GetRevisionDate().AsTime())
 	}
 
 	for key, value := range m.GetData() {

@@ -11,6 +11,7 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/chief/chiefpb"
+	"github.com/goeventstore/eventstore/internal/app/ordering"
 	"github.com/goeventstore/eventstore/subscription"
 )
 
@@ -81,11 +82,7 @@ func (s *Service) subscribe(ctx context.Context, who subscriber, r *chiefpb.Subs
 
 	cfg := subscription.Config{Stream: s.stream(r.GetEntityId()), From: from}
 	return s.follow(ctx, who, cfg, func(revision *chiefpb.Revision, next eventstore.Checkpoint) error {
-		number, _ := next.Number()
-		if next.Exclusive() {
-			number++
-		}
-		return send(&chiefpb.SubscribeResponse{Revision: revision, NextRevision: uint32(number + 1)})
+		return send(&chiefpb.SubscribeResponse{Revision: revision, NextRevision: uint32(ordering.NextNumber(next) + 1)})
 	})
 }
 

@@ -1,6 +1,7 @@
 package persistent
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -139,10 +140,7 @@ func (s *Subscription) prepareRetry(ctx, attempt context.Context, err error, was
 func (s *Subscription) startMembership(
 	exchange *transport.Exchange, confirmation *pb.PersistentSubscriptionConfirmation, took time.Duration,
 ) {
-	id := confirmation.GetSubscriptionId()
-	if id == "" {
-		id = s.cfg.Stream + "::" + s.cfg.Group
-	}
+	id := cmp.Or(confirmation.GetSubscriptionId(), s.cfg.Stream+"::"+s.cfg.Group)
 
 	s.mu.Lock()
 	if s.err != nil {

@@ -9,6 +9,7 @@
 package chieftest
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"net"
@@ -36,9 +37,7 @@ func Run(tb testing.TB, cfg chief.Config) *grpc.ClientConn {
 // faults between a service and its server.
 func RunOn(tb testing.TB, client *eventstore.Client, cfg chief.Config) *grpc.ClientConn {
 	tb.Helper()
-	if cfg.Service == "" {
-		cfg.Service = "test"
-	}
+	cfg.Service = cmp.Or(cfg.Service, "test")
 
 	service, err := chief.New(client, cfg)
 	if err != nil {

@@ -1,6 +1,7 @@
 package readside
 
 import (
+	"cmp"
 	"context"
 	"errors"
 
@@ -110,10 +111,7 @@ func (s *readSideServer) MoveToEnd(ctx context.Context, q *chiefpb.MoveToEndRequ
 }
 
 func (s *readSideServer) ListSkipped(ctx context.Context, q *chiefpb.ListSkippedRequest) (*chiefpb.ListSkippedResponse, error) {
-	limit := int(min(q.GetLimit(), 1000))
-	if limit == 0 {
-		limit = 100
-	}
+	limit := cmp.Or(int(min(q.GetLimit(), 1000)), 100)
 	events, err := s.sides.Skipped(ctx, q.GetReadSideId(), limit)
 	return &chiefpb.ListSkippedResponse{Events: events}, statusError(err)
 }

@@ -39,8 +39,8 @@ func (c *clusterNodes) Run(ctx context.Context, std stdio) error {
 		}
 
 		gossip, err := a.Gossip(ctx)
-		var status *admin.StatusError
-		serverTimedOut := errors.As(err, &status) && status.Status == http.StatusRequestTimeout
+		status, hasStatus := errors.AsType[*admin.StatusError](err)
+		serverTimedOut := hasStatus && status.Status == http.StatusRequestTimeout
 		if errors.Is(err, eventstore.ErrTimeout) || serverTimedOut {
 			_, _ = fmt.Fprintln(std.err, "The server does not respond to gossip requests, which is normal for a standalone server before 21.2.")
 			_, addr, _ := strings.Cut(a.URL(), "://")

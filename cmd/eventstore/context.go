@@ -193,7 +193,7 @@ func checkLogin(ctx context.Context, std stdio, r *remote) error {
 		return fmt.Errorf("%s rejected the credentials of %q: check the user name and password, or save them anyway with --no-check", r.target.Addr, r.target.User)
 	case err != nil:
 		// Drop the advice to use --timeout, because this command has no such flag.
-		if refused := (refusedError{}); errors.As(err, &refused) {
+		if refused, ok := errors.AsType[refusedError](err); ok {
 			err = refused.cause
 		}
 		_, _ = fmt.Fprintf(std.err, "Warning: could not check the credentials: %s\n", printable(err.Error()))

@@ -250,13 +250,11 @@ func (s *Storage) Follow(ctx context.Context, stream string, from int64) iter.Se
 				continue
 			}
 
-			timer := time.NewTimer(pollInterval)
 			select {
 			case <-ctx.Done(): // the next iteration's ReadPage call returns the context's error
 			case <-changed:
-			case <-timer.C:
+			case <-time.After(pollInterval):
 			}
-			timer.Stop()
 		}
 	}
 }

@@ -8,7 +8,6 @@ import (
 	"strconv"
 	"unicode/utf8"
 
-	"github.com/aws/aws-sdk-go-v2/aws"
 	"github.com/aws/aws-sdk-go-v2/feature/dynamodb/attributevalue"
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb"
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
@@ -43,15 +42,15 @@ func (s *Storage) items(ctx context.Context, stream string, first, last int64, l
 	// them all must keep asking until it gets none.
 	reply, err := s.client.Query(ctx, &dynamodb.QueryInput{
 		TableName:              &s.table,
-		ConsistentRead:         aws.Bool(true),
-		KeyConditionExpression: aws.String("streamName = :stream AND firstEvent BETWEEN :first AND :last"),
+		ConsistentRead:         new(true),
+		KeyConditionExpression: new("streamName = :stream AND firstEvent BETWEEN :first AND :last"),
 		ExpressionAttributeValues: map[string]types.AttributeValue{
 			":stream": &types.AttributeValueMemberS{Value: stream},
 			":first":  numberValue(first),
 			":last":   numberValue(last),
 		},
-		Limit:            aws.Int32(int32(limit)),
-		ScanIndexForward: aws.Bool(!newestFirst),
+		Limit:            new(int32(limit)),
+		ScanIndexForward: new(!newestFirst),
 	})
 	if err != nil {
 		return nil, err
@@ -95,7 +94,7 @@ func (s *Storage) insert(ctx context.Context, it item) (bool, error) {
 	_, err = s.client.PutItem(ctx, &dynamodb.PutItemInput{
 		TableName:           &s.table,
 		Item:                values,
-		ConditionExpression: aws.String("attribute_not_exists(firstEvent)"),
+		ConditionExpression: new("attribute_not_exists(firstEvent)"),
 	}, a.watch)
 	return s.writeResult("append", it.Stream, a, err)
 }
@@ -112,8 +111,8 @@ func (s *Storage) replace(ctx context.Context, op string, it item) (bool, error)
 	_, err = s.client.UpdateItem(ctx, &dynamodb.UpdateItemInput{
 		TableName:           &s.table,
 		Key:                 it.key(),
-		UpdateExpression:    aws.String("SET events = :events, edits = :next"),
-		ConditionExpression: aws.String("edits = :edits"),
+		UpdateExpression:    new("SET events = :events, edits = :next"),
+		ConditionExpression: new("edits = :edits"),
 		ExpressionAttributeValues: map[string]types.AttributeValue{
 			":events": events,
 			":edits":  numberValue(it.Edits),
@@ -125,9 +124,8 @@ func (s *Storage) replace(ctx context.Context, op string, it item) (bool, error)
 
 // writeResult interprets the error of a conditional write. It returns false and no error if the condition was not met.
 func (s *Storage) writeResult(op, stream string, a attempts, err error) (bool, error) {
-	var notMet *types.ConditionalCheckFailedException
 	switch {
-	case errors.As(err, &notMet):
+	case errors.As(err, new(*types.ConditionalCheckFailedException)):
 		return false, nil
 	case err != nil:
 		return false, s.opError(op, stream, a.unknown, err)

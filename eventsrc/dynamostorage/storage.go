@@ -7,7 +7,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/aws/aws-sdk-go-v2/aws"
 	"github.com/aws/aws-sdk-go-v2/feature/dynamodb/attributevalue"
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb"
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
@@ -165,9 +164,9 @@ func (s *Storage) Streams(ctx context.Context, prefix string) iter.Seq2[string, 
 	return func(yield func(string, error) bool) {
 		pages := dynamodb.NewScanPaginator(s.client, &dynamodb.ScanInput{
 			TableName:                 &s.table,
-			ConsistentRead:            aws.Bool(true),
-			ProjectionExpression:      aws.String("streamName"),
-			FilterExpression:          aws.String("firstEvent = :first"), // matches one item per stream
+			ConsistentRead:            new(true),
+			ProjectionExpression:      new("streamName"),
+			FilterExpression:          new("firstEvent = :first"), // matches one item per stream
 			ExpressionAttributeValues: map[string]types.AttributeValue{":first": numberValue(0)},
 		})
 

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/aws/aws-sdk-go-v2/aws"
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb"
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
 )
@@ -18,17 +17,16 @@ func CreateTable(ctx context.Context, client *dynamodb.Client, table string) err
 		TableName:   &table,
 		BillingMode: types.BillingModePayPerRequest,
 		AttributeDefinitions: []types.AttributeDefinition{
-			{AttributeName: aws.String("streamName"), AttributeType: types.ScalarAttributeTypeS},
-			{AttributeName: aws.String("firstEvent"), AttributeType: types.ScalarAttributeTypeN},
+			{AttributeName: new("streamName"), AttributeType: types.ScalarAttributeTypeS},
+			{AttributeName: new("firstEvent"), AttributeType: types.ScalarAttributeTypeN},
 		},
 		KeySchema: []types.KeySchemaElement{
-			{AttributeName: aws.String("streamName"), KeyType: types.KeyTypeHash},
-			{AttributeName: aws.String("firstEvent"), KeyType: types.KeyTypeRange},
+			{AttributeName: new("streamName"), KeyType: types.KeyTypeHash},
+			{AttributeName: new("firstEvent"), KeyType: types.KeyTypeRange},
 		},
 	})
 
-	var exists *types.ResourceInUseException
-	if err == nil || errors.As(err, &exists) {
+	if err == nil || errors.As(err, new(*types.ResourceInUseException)) {
 		waiter := dynamodb.NewTableExistsWaiter(client, func(o *dynamodb.TableExistsWaiterOptions) {
 			o.MinDelay = 100 * time.Millisecond
 			o.MaxDelay = 2 * time.Second

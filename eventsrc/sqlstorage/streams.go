@@ -18,7 +18,7 @@ func (s *Storage) Streams(ctx context.Context, prefix string) iter.Seq2[string, 
 		for last, more := "", true; more; {
 			var names []string
 			err := s.read(ctx, prefix, func(tx sqltx.Querier) (err error) {
-				names, err = s.names(ctx, tx, last)
+				names, err = queryStrings(ctx, tx, s.sql.names, last, namesPerPage)
 				return err
 			})
 			if err != nil {
@@ -36,20 +36,20 @@ func (s *Storage) Streams(ctx context.Context, prefix string) iter.Seq2[string, 
 	}
 }
 
-// names returns one page of stream names in sorted order, starting after the given name.
-func (s *Storage) names(ctx context.Context, tx sqltx.Querier, last string) (names []string, err error) {
-	rows, err := tx.QueryContext(ctx, s.sql.names, last, namesPerPage)
+// queryStrings returns the results of a query that has one column of text.
+func queryStrings(ctx context.Context, tx sqltx.Querier, query string, args ...any) (texts []string, err error) {
+	rows, err := tx.QueryContext(ctx, query, args...)
 	if err != nil {
 		return nil, err
 	}
 	defer func() { err = errors.Join(err, rows.Close()) }()
 
 	for rows.Next() {
-		var name string
-		if err := rows.Scan(&name); err != nil {
+		var text string
+		if err := rows.Scan(&text); err != nil {
 			return nil, err
 		}
-		names = append(names, name)
+		texts = append(texts, text)
 	}
-	return names, rows.Err()
+	return texts, rows.Err()
 }

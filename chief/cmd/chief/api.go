@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"fmt"
@@ -36,9 +37,7 @@ func (s *serve) listen(ctx context.Context, cfg *settings) (*listeners, error) {
 	if cfg.tls.pair != nil {
 		l.scheme = "https://"
 	}
-	if s.Health == "" {
-		s.Health = net.JoinHostPort(cfg.address, "8558")
-	}
+	s.Health = cmp.Or(s.Health, net.JoinHostPort(cfg.address, "8558"))
 
 	for _, port := range []struct {
 		used          bool

@@ -168,9 +168,9 @@ func readLimited(path string) ([]byte, error) {
 // formatYAMLError rewords a YAML parser error for the user. The result is meant to follow the file name directly, so it
 // starts with a colon or a comma.
 func formatYAMLError(err error) error {
-	var invalid *yaml.LoadError
+	invalid, isOfParser := errors.AsType[*yaml.LoadError](err)
 	switch {
-	case !errors.As(err, &invalid):
+	case !isOfParser:
 		return fmt.Errorf(": %w", err)
 	case invalid.Stage == yaml.ReaderStage:
 		return fmt.Errorf(": %s: save the file as UTF-8", invalid.Message)

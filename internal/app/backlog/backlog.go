@@ -192,9 +192,6 @@ func scan(ctx context.Context, c *eventstore.Client, q *Query) (Backlog, error) 
 }
 
 func (q *Query) selects(e *eventstore.ResolvedEvent) bool {
-	subject := e.Event
-	if subject == nil {
-		subject = e.Link
-	}
+	subject := cmp.Or(e.Event, e.Link)
 	return (e.All || q.Where.IsZero() || q.Where.Match(subject)) && (q.Keep == nil || q.Keep(subject))
 }

@@ -36,8 +36,8 @@ func (t *Trace) IsStale(err error) bool {
 	if t == nil || err == nil {
 		return false
 	}
-	var erased *Error
-	return errors.As(err, &erased) && erased.trace == t
+	erased, ok := errors.AsType[*Error](err)
+	return ok && erased.trace == t
 }
 
 // MostChecked is the largest number of keys in a trace for which Check verifies all of them.

@@ -31,8 +31,7 @@ reading:
 			}
 			event := e.Original()
 			if event.Created.Before(t) {
-				found := e.Clone()
-				return &found, nil
+				return new(e.Clone()), nil
 			}
 
 			examined++

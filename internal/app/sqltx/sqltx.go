@@ -146,8 +146,7 @@ func (db DB) Read(ctx context.Context, limit time.Duration, f func(q Querier) er
 // isBusy reports whether SQLite has returned an error instead of waiting for a lock. The drivers have no common error
 // for this.
 func (db DB) isBusy(err error) bool {
-	var other NotBusy
-	return db.SQLite && !errors.As(err, &other) &&
+	return db.SQLite && !errors.As(err, new(NotBusy)) &&
 		sqlerr.Mentions(err, "database is locked", "table is locked", "schema is locked", "SQLITE_BUSY")
 }
 

@@ -99,8 +99,8 @@ func (k *check) members(ctx context.Context, a *admin.Admin) ([]admin.Member, er
 	short, cancel := context.WithTimeout(ctx, gossipTimeout)
 	defer cancel()
 	gossip, err := a.Gossip(short)
-	var status *admin.StatusError
-	isHTTPTimeout := errors.As(err, &status) && status.Status == http.StatusRequestTimeout
+	status, hasStatus := errors.AsType[*admin.StatusError](err)
+	isHTTPTimeout := hasStatus && status.Status == http.StatusRequestTimeout
 	if err != nil && ctx.Err() == nil && (short.Err() != nil || errors.Is(err, eventstore.ErrTimeout) || isHTTPTimeout) {
 		k.noGossip = time.Now()
 		return nil, nil

@@ -89,21 +89,19 @@ func showCheckpoint(c eventstore.Checkpoint) string {
 	return ""
 }
 
-// admin returns a client for the server's HTTP API that can also read streams. It does both as the signed-in user.
-func (h *handler) admin(ctx context.Context, q *request) (*admin.Admin, error) {
-	a, err := h.cfg.Admin(ctx, q.user, q.password)
-	if err != nil {
-		return nil, err
+// withAdmin returns a route that passes serve a client for the server's HTTP API, which can also read streams. It does
+// both as the signed-in user.
+func (h *handler) withAdmin(serve func(context.Context, *request, *admin.Admin) (any, error)) route {
+	return func(ctx context.Context, q *request) (any, error) {
+		a, err := h.cfg.Admin(ctx, q.user, q.password)
+		if err != nil {
+			return nil, err
+		}
+		return serve(ctx, q, a.WithClient(q.client, q.option()))
 	}
-	return a.WithClient(q.client, q.option()), nil
 }
 
-func (h *handler) groups(ctx context.Context, q *request) (any, error) {
-	a, err := h.admin(ctx, q)
-	if err != nil {
-		return nil, err
-	}
-
+func groups(ctx context.Context, _ *request, a *admin.Admin) (any, error) {
 	all, err := a.Groups(ctx)
 	slices.SortFunc(all, func(a, b admin.Group) int {
 		return cmp.Or(cmp.Compare(a.Stream, b.Stream), cmp.Compare(a.Name, b.Name))
@@ -116,12 +114,7 @@ func (h *handler) groups(ctx context.Context, q *request) (any, error) {
 	return map[string]any{"groups": shown}, err
 }
 
-func (h *handler) group(ctx context.Context, q *request) (any, error) {
-	a, err := h.admin(ctx, q)
-	if err != nil {
-		return nil, err
-	}
-
+func group(ctx context.Context, q *request, a *admin.Admin) (any, error) {
 	g, err := a.Group(ctx, q.form.Get("stream"), q.form.Get("name"))
 	if err != nil {
 		return nil, err

@@ -74,7 +74,7 @@ func New(cfg Config) http.Handler {
 	h.mux.HandleFunc("GET /api/session", h.session)
 	h.mux.HandleFunc("POST /api/sign-out", h.signOut)
 
-	for pattern, serve := range map[string]func(context.Context, *request) (any, error){
+	for pattern, serve := range map[string]route{
 		"POST /api/sign-in":    h.signIn,
 		"GET /api/status":      h.status,
 		"GET /api/streams":     streams,
@@ -86,14 +86,14 @@ func New(cfg Config) http.Handler {
 		"GET /api/download":    download,
 		"GET /api/position":    position,
 		"GET /api/correlation": correlation,
-		"GET /api/groups":      h.groups,
-		"GET /api/group":       h.group,
+		"GET /api/groups":      h.withAdmin(groups),
+		"GET /api/group":       h.withAdmin(group),
 		"GET /api/listener":    h.listener,
-		"GET /api/reasons":     h.reasons,
+		"GET /api/reasons":     h.withAdmin(reasons),
 		"GET /api/parked":      parked,
-		"GET /api/actions":     h.actions,
-		"POST /api/replay":     h.replay,
-		"POST /api/discard":    h.discard,
+		"GET /api/actions":     h.withAdmin(actions),
+		"POST /api/replay":     h.withAdmin(replay),
+		"POST /api/discard":    h.withAdmin(discard),
 	} {
 		h.mux.HandleFunc(pattern, func(w http.ResponseWriter, r *http.Request) { h.call(w, r, serve) })
 	}
@@ -124,6 +124,9 @@ func (h *handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	h.mux.ServeHTTP(w, r)
 }
 
+// route serves one path below /api/.
+type route func(context.Context, *request) (any, error)
+
 // request holds what an /api/ route needs to serve one HTTP request.
 type request struct {
 	*http.Request
@@ -135,7 +138,7 @@ type request struct {
 
 // call serves an API request. It looks up the session, waits for a free slot, runs serve, and writes the result. A
 // []byte result is sent as a download, and any other result as JSON.
-func (h *handler) call(w http.ResponseWriter, r *http.Request, serve func(context.Context, *request) (any, error)) {
+func (h *handler) call(w http.ResponseWriter, r *http.Request, serve route) {
 	if err := r.ParseForm(); err != nil {
 		http.Error(w, err.Error(), http.StatusBadRequest)
 		return

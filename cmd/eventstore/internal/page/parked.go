@@ -26,12 +26,7 @@ type shownReason struct {
 }
 
 // reasons summarizes a group's parked messages by the reason why they were parked.
-func (h *handler) reasons(ctx context.Context, q *request) (any, error) {
-	a, err := h.admin(ctx, q)
-	if err != nil {
-		return nil, err
-	}
-
+func reasons(ctx context.Context, q *request, a *admin.Admin) (any, error) {
 	all, err := a.ParkedByReason(ctx, q.form.Get("stream"), q.form.Get("name"))
 	shown := []shownReason{}
 	for _, r := range all[:min(len(all), maxReasons)] {
@@ -86,34 +81,26 @@ type parkedActions struct {
 }
 
 // actions returns what the server can do with parked messages for this user.
-func (h *handler) actions(ctx context.Context, q *request) (any, error) {
-	a, err := h.admin(ctx, q)
-	if err != nil {
-		return nil, err
-	}
+func actions(ctx context.Context, q *request, a *admin.Admin) (any, error) {
 	info, err := a.Info(ctx)
 	if err != nil {
 		return nil, err
 	}
 
 	// If the server does not name the user's groups, as without authentication, offer everything and let it decide.
-	groups := []string{"$admins"}
+	roles := []string{"$admins"}
 	if user, err := a.CurrentUser(ctx); err == nil && q.user != "" {
-		groups = user.Groups
+		roles = user.Groups
 	}
-	isAdmin := slices.Contains(groups, "$admins")
-	mayReplay := isAdmin || slices.Contains(groups, "$ops")
+	isAdmin := slices.Contains(roles, "$admins")
+	mayReplay := isAdmin || slices.Contains(roles, "$ops")
 	return parkedActions{ReplayAll: mayReplay, ReplayUpTo: mayReplay && info.IsAtLeast(20, 0, 0), Discard: isAdmin}, nil
 }
 
 // replay redelivers a group's parked messages. If the request has a "last" parameter, it stops after that message.
-func (h *handler) replay(ctx context.Context, q *request) (any, error) {
-	a, err := h.admin(ctx, q)
-	if err != nil {
-		return nil, err
-	}
-
+func replay(ctx context.Context, q *request, a *admin.Admin) (any, error) {
 	stream, name := q.form.Get("stream"), q.form.Get("name")
+	var err error
 	s := selection{All: true}
 	if q.form.Has("last") {
 		s, err = q.selectParked(ctx)
@@ -143,12 +130,7 @@ func (h *handler) replay(ctx context.Context, q *request) (any, error) {
 
 // discard deletes a group's parked messages up to the number in the request's "last" parameter. Messages that are
 // parked in the meantime are kept.
-func (h *handler) discard(ctx context.Context, q *request) (any, error) {
-	a, err := h.admin(ctx, q)
-	if err != nil {
-		return nil, err
-	}
-
+func discard(ctx context.Context, q *request, a *admin.Admin) (any, error) {
 	s, err := q.selectParked(ctx)
 	if err != nil {
 		return struct{}{}, err

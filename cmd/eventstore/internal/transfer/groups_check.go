@@ -27,8 +27,7 @@ const pinnedByCorrelation = string(persistent.StrategyPinnedByCorrelation)
 // tolerate keeps an error that affects only this group from stopping the run: it marks the group as failed and returns
 // nil. Any other error is returned unchanged.
 func (g *group) tolerate(err error) error {
-	var rejection *eventstore.ServerError
-	if errors.Is(err, eventstore.ErrAccessDenied) || errors.Is(err, eventstore.ErrStreamDeleted) || errors.As(err, &rejection) {
+	if errors.Is(err, eventstore.ErrAccessDenied) || errors.Is(err, eventstore.ErrStreamDeleted) || errors.As(err, new(*eventstore.ServerError)) {
 		g.fail(err)
 		return nil
 	}

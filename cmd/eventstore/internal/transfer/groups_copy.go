@@ -134,9 +134,7 @@ func (c *groupCopy) used(source *parked) bool {
 func (g *group) forTarget() groupconfig.Settings {
 	s := g.Settings
 	// Some servers treat 0 as no timeout, but others time out at once. The maximum works on both.
-	if s.MessageTimeout == 0 {
-		s.MessageTimeout = math.MaxInt32
-	}
+	s.MessageTimeout = cmp.Or(s.MessageTimeout, math.MaxInt32)
 	s.Strategy = cmp.Or(s.Strategy, string(persistent.StrategyDispatchToSingle))
 	// Don't resolve links in a filtered group. Otherwise, each link to an event would deliver that event once more.
 	s.ResolveLinks = s.ResolveLinks && g.Where == nil

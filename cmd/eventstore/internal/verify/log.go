@@ -178,8 +178,7 @@ func (v *Verifier) readLog(ctx context.Context, d *side, upTo eventstore.Positio
 func (v *Verifier) selected(name string) *stream {
 	s := v.byName[name]
 	if s == nil && v.Select.Has(name) {
-		entry := newStream(strings.Clone(name), false)
-		s = &entry
+		s = new(newStream(strings.Clone(name), false))
 		v.byName[s.name] = s
 		v.streams = append(v.streams, s)
 	}

@@ -193,13 +193,13 @@ func (e *readError) Unwrap() error { return e.err }
 // rejectionProblem converts a read that the server rejected into a problem for the report, so that the verification can
 // continue. It returns any other error unchanged.
 func rejectionProblem(err error) (*problem, error) {
-	var read *readError
-	var server *eventstore.ServerError
+	read, isOfRead := errors.AsType[*readError](err)
+	server, isOfServer := errors.AsType[*eventstore.ServerError](err)
 	switch {
-	case !errors.As(err, &read):
+	case !isOfRead:
 	case errors.Is(err, eventstore.ErrAccessDenied):
 		return &problem{kind: isUnreadable, text: fmt.Sprintf("the user of %v is not allowed to read it", read.side)}, nil
-	case errors.As(err, &server):
+	case isOfServer:
 		return differs("%v cannot read it: %v", read.side, server), nil
 	}
 	return nil, err
