@@ -12,8 +12,8 @@ import (
 
 // This file decides what it means for a listener that its subscription has ended at removed events.
 
-// confirmGap returns the error with which a session ends whose loop has returned err. A gap ends the listener only if it
-// follows the stored checkpoint, because another instance may have handled those events while we were cut off.
+// confirmGap returns the error with which a session ends whose loop has returned err. A gap ends the listener only if
+// it follows the stored checkpoint, because another instance may have handled those events while we were cut off.
 func (s *session) confirmGap(ctx context.Context, err error) error {
 	if errkind.Of(err) != errkind.Plain { // the error of a handler can wrap a gap too
 		return err

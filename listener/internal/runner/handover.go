@@ -19,8 +19,9 @@ import (
 // This file has the reasons for which a session gives its lease to a standby. Each calls giveWay, and package lease
 // does the rest. A standby that takes over and cannot subscribe gives way too; see afterError.
 
-// stuckAfter is roughly how long an instance keeps failing at one checkpoint before it lets a standby take the lease.
-const stuckAfter = 28 * time.Second
+// progressCheckInterval is roughly how often we look at the checkpoint. An instance that is failing at the same one in
+// two checks in a row lets a standby take the lease.
+const progressCheckInterval = 28 * time.Second
 
 // healthCheckInterval is how often we check whether we are overloaded or disconnected and should let a standby run.
 const healthCheckInterval = 5 * time.Second
@@ -29,8 +30,8 @@ const healthCheckInterval = 5 * time.Second
 // that a standby can try. If none takes it, we take it back for another term.
 const disconnectedLeaseTerm = 2 * time.Minute
 
-// giveWay ends the session once the handler has finished its call, and has the lease released. Call it only if
-// s.sharesLease is true. Any goroutine may call it.
+// giveWay ends the session as a pause does, and has the lease released. Call it only if s.sharesLease is true. Any
+// goroutine may call it.
 func (s *session) giveWay() { s.interrupt(ending.End{Next: ending.GiveWay}) }
 
 // mayGiveWay reports whether a call of giveWay still counts when the session has ended. A listener that was paused
@@ -76,7 +77,7 @@ func (s *session) watchProgress(ctx context.Context) {
 	var before eventstore.Checkpoint
 	for wasFailing := false; ; {
 		// Add jitter. Two failing instances in lockstep could keep trading the lease, and a third would never get it.
-		wait := stuckAfter + rand.N(stuckAfter/7) // #nosec G404 -- it is not a secret
+		wait := progressCheckInterval + rand.N(progressCheckInterval/7) // #nosec G404 -- it is not a secret
 		if pause.For(ctx, wait) != nil {
 			return
 		}
@@ -84,7 +85,7 @@ func (s *session) watchProgress(ctx context.Context) {
 		// Hand over the lease for a failing handler only if its retries are unlimited. With a limit, each new owner
 		// would restart the count, and the event might never reach the limit.
 		isEndless := s.problems.Has(problems.HandlerFails) && s.cfg.OnFailure.Attempts == 0
-		// We are also stuck if the store fails, or if the list of events to retry is full (HoldsTooMany). Until that
+		// We are also stuck if the store fails, or if the list of held events is full (HoldsTooMany). Until that
 		// list is full, other events keep flowing, so a handover would only delay them.
 		isFailing := isEndless || s.problems.Has(problems.StoreFails) || s.problems.Has(problems.HoldsTooMany)
 		at := s.tracker.Snapshot().At.Checkpoint
@@ -106,7 +107,7 @@ func (s *session) grantHandover() bool {
 	return isRequested
 }
 
-// requestHandover lets a standby ask for the lease if the active instance has set failed events aside for a retry.
+// requestHandover lets a standby ask for the lease if the active instance has held events.
 // During a deploy, the standby may have newer code that can handle them.
 //
 // Errors are ignored, because the standby asks again about every minute, until it has held the lease once.

@@ -4,19 +4,34 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"time"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/app/ordering"
 	"github.com/goeventstore/eventstore/listener/internal/eventinfo"
+	"github.com/goeventstore/eventstore/listener/internal/problems"
+	"github.com/goeventstore/eventstore/listener/internal/timing"
+	"github.com/goeventstore/eventstore/subscription"
 )
 
-// This file has the loop of a session without Config.Parallel.
+// serial is the loop of a session without Config.Parallel. It hands the handler one batch after another.
+type serial struct {
+	*session
+	hooks stepHooks                  // made once, because that allocates
+	next  gathered                   // during readAhead, it belongs to the goroutine that reads
+	spare []eventstore.ResolvedEvent // the slice of the previous batch, kept for reuse
+}
+
+func newSerial(s *session) *serial {
+	return &serial{session: s, hooks: stepHooks{saveEarlier: s.saveBeforeRetry, betweenAttempts: s.retryHeld}}
+}
 
 // loop receives events, passes them to the handler, and saves the checkpoint when that is due. It returns when the
 // listener stops or pauses, or an error ends this subscription.
-func (s *session) loop(ctx context.Context) error {
+func (s *serial) loop(ctx context.Context) error {
 	defer func() { s.cancelWait() }()
 	s.stopSaveTimer()
-	hooks := stepHooks{saveEarlier: s.saveBeforeRetry, betweenAttempts: s.retryHeld} // once, because they allocate
+	s.onNotice = func(n subscription.Notice) { s.receiveNotice(ctx, n) }
 
 	for {
 		err := s.retryHeld(ctx)
@@ -33,7 +48,7 @@ func (s *session) loop(ctx context.Context) error {
 			}
 			return s.deliveryCtx.Err()
 		case err == nil && len(s.next.events) > 0:
-			err = s.handleBatch(ctx, hooks)
+			err = s.handleBatch(ctx)
 		case s.waitCtx.Err() != nil && errors.Is(err, s.waitCtx.Err()):
 			// The save timer has fired. Move the checkpoint past any filtered-out events, so that the save covers them.
 			err = s.advancePastFiltered(ctx)
@@ -55,12 +70,12 @@ func (s *session) loop(ctx context.Context) error {
 
 // handleBatch handles the events that were collected in s.next. It then reports the subscription's state changes, such
 // as "caught up", that arrived during the collection. They must be reported after the events that preceded them.
-func (s *session) handleBatch(ctx context.Context, hooks stepHooks) error {
+func (s *serial) handleBatch(ctx context.Context) error {
 	events, notices := s.next.events, s.next.notices
 	s.next = gathered{events: s.spare[:0], err: s.next.err}
 	s.tracker.RecordTaken(len(events), &events[0])
 
-	handle := func() error { return s.handleEvents(ctx, events, hooks) }
+	handle := func() error { return s.handleEvents(ctx, events) }
 	var err error
 	if s.readsAhead() && len(notices) == 0 {
 		err = s.readAhead(s.sink.batching(), handle)
@@ -85,25 +100,25 @@ func (s *session) handleBatch(ctx context.Context, hooks stepHooks) error {
 	return nil
 }
 
-func (s *session) readsAhead() bool { return s.sink.batching().readsAhead && !s.isCaughtUp }
+func (s *serial) readsAhead() bool { return s.sink.batching().readsAhead && !s.isCaughtUp }
 
 // handleEvents takes steps until the checkpoint has passed all events.
-func (s *session) handleEvents(ctx context.Context, events []eventstore.ResolvedEvent, hooks stepHooks) error {
+func (s *serial) handleEvents(ctx context.Context, events []eventstore.ResolvedEvent) error {
 	for {
 		events = s.dropPassed(events)
 		if len(events) == 0 {
 			return nil
 		}
 
-		next := s.newStep(events)
-		next.stepHooks = hooks
-		err := next.do(ctx, s.deliveryCtx)
+		st := s.newStep(events)
+		st.stepHooks = s.hooks
+		err := st.do(ctx, s.deliveryCtx)
 		if err != nil {
 			return err
 		}
 
-		events = events[next.result.events:]
-		s.recordStep(&next)
+		events = events[st.result.events:]
+		s.recordStep(&st)
 		err = s.deliveryError(ctx)
 		if err != nil {
 			return err
@@ -114,7 +129,7 @@ func (s *session) handleEvents(ctx context.Context, events []eventstore.Resolved
 // dropPassed returns the events that the checkpoint has not passed. The checkpoint jumps ahead of our events when a
 // transaction finds that another process has handled them. Every batch comes here before each step, so the sinks and
 // the held events never get an event twice.
-func (s *session) dropPassed(events []eventstore.ResolvedEvent) []eventstore.ResolvedEvent {
+func (s *serial) dropPassed(events []eventstore.ResolvedEvent) []eventstore.ResolvedEvent {
 	passed := 0
 	for passed < len(events) && eventinfo.IsPassed(&events[passed], s.position()) {
 		passed++
@@ -126,10 +141,45 @@ func (s *session) dropPassed(events []eventstore.ResolvedEvent) []eventstore.Res
 }
 
 // recordStep moves the cursor past the events that a step has handled, skipped or held, and updates the status.
-func (s *session) recordStep(done *step) {
+func (s *serial) recordStep(done *step) {
 	p := &done.result
 	// Record the outcome before we publish the new position, because callers that wait for it then look the outcome up.
 	done.recordForWaitFor()
 	s.moveCursor(p.point, p.events, p.isSaved)
 	s.tracker.Advance(p.point, p.events, p.handled, p.givenUp)
+}
+
+// lastEventIDTimeout limits how long a listener that is shutting down waits for an event ID. Its final checkpoint
+// includes the ID of the last event that it covers. If that event was filtered out, we must ask the server.
+const lastEventIDTimeout = time.Second
+
+// advancePastFiltered moves the checkpoint past filtered-out events, so that the next session need not read them again.
+func (s *serial) advancePastFiltered(ctx context.Context) error {
+	// Do nothing while we are busy with a backlog, because the handled events move the checkpoint anyway. Moving it
+	// past a filtered-out event would cost an extra request, to fetch that event's ID.
+	isCatchingUp := s.cursor.IsUnsaved() && !s.isCaughtUp && s.deliveryCtx.Err() == nil
+	if !s.cfg.SelectsEvents() || isCatchingUp {
+		return nil
+	}
+
+	marking, cancel := timing.WithGrace(s.deliveryCtx, lastEventIDTimeout)
+	defer cancel()
+	to, isDue := s.reader.pastFiltered(s.deliveryCtx, marking)
+	if !isDue || !ordering.After(to.Checkpoint, s.position()) {
+		return nil
+	}
+
+	p, err := s.sink.skipTo(ctx, s.expected(), to, nil)
+	if err != nil {
+		if stopError(ctx, err) != nil {
+			return err
+		}
+		s.tracker.RecordProblem(problems.SaveFails, err)
+		s.reader.passAgain(s.position())
+		return nil
+	}
+
+	s.moveCursor(p.point, 0, p.isSaved)
+	s.tracker.MoveTo(p.point)
+	return nil
 }

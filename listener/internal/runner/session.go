@@ -5,7 +5,6 @@ import (
 	"context"
 	"fmt"
 	"sync/atomic"
-	"time"
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/app/checkpoints"
@@ -20,7 +19,8 @@ import (
 	"github.com/goeventstore/eventstore/subscription"
 )
 
-// session is the work of a runner during one subscription.
+// session is the work of a runner during one subscription. Its fields belong to the goroutine of run. The watchers read
+// only those that no longer change, and call interrupt.
 type session struct {
 	*Runner
 	store       settings.Store // the lease, if there are leases
@@ -39,25 +39,14 @@ type session struct {
 	cursor cursor.Cursor
 	saved  *lastSaved
 
-	sub        settings.Source
+	reader     reader
 	onNotice   func(subscription.Notice) // gets the subscription's state changes, such as "caught up"
 	isCaughtUp bool                      // the subscription has caught up, and not fallen behind since
+	unhandled  int                       // how many events the parallel loop has queued or is handling
 
 	// waitCtx is derived from deliveryCtx and limits the wait for the next event: it also expires when a save is due.
 	waitCtx    context.Context //nolint:containedctx // see deliveryCtx
 	cancelWait context.CancelFunc
-
-	// hasFilteredOut is set when our filter drops an application event. It lets the checkpoint advance once without
-	// waiting for the rate limit. Events that listeners write for their own bookkeeping do not count.
-	hasFilteredOut bool
-	passedAt       time.Time // when we last moved the checkpoint over filtered-out events; used as a rate limit
-	// searchedTo is where hasOnlyOwnRecords begins to read: after the last event that the handler gets, or after what
-	// it has already read.
-	searchedTo eventstore.Checkpoint
-
-	unhandled int                        // events queued or being handled by the parallel loop
-	next      gathered                   // the next batch of the serial loop
-	spare     []eventstore.ResolvedEvent // the slice of the previous batch, kept for reuse
 }
 
 func (r *Runner) newSession(deliveryCtx context.Context, store settings.Store, to sink) *session {
@@ -109,7 +98,7 @@ func (s *session) work(ctx context.Context) (_ ending.End, saveErr error) {
 	case s.cfg.Parallel > 1:
 		err = newParallel(s).loop(ctx)
 	default:
-		err = s.loop(ctx)
+		err = newSerial(s).loop(ctx)
 	}
 
 	err = s.confirmGap(ctx, err)
@@ -117,8 +106,8 @@ func (s *session) work(ctx context.Context) (_ ending.End, saveErr error) {
 	return s.endWith(err), saveErr
 }
 
-// interrupt ends the session in the given way, once the handler has finished its call. It has no effect if the delivery
-// has stopped already. Any goroutine may call it.
+// interrupt stops the delivery, and has the session end in the given way. It has no effect if the delivery has stopped
+// already. Any goroutine may call it.
 func (s *session) interrupt(end ending.End) {
 	if s.deliveryCtx.Err() == nil && s.interruption.CompareAndSwap(nil, &end) {
 		s.stopDelivery()

@@ -60,7 +60,6 @@ func (s *session) load(ctx context.Context) (states.Own, error) {
 
 	s.layout = own.Expected().Layout
 	s.where = own.Where
-	s.passedAt = time.Now()
 	s.cursor = cursor.New(own.At, cursor.Schedule{Events: s.sink.batching().saveEvery, Pause: s.cfg.SavePause()}, s.write)
 	s.saved = &lastSaved{cfg: s.cfg, layout: s.layout, store: s.store, heldQueue: s.heldQueue}
 	if own.Missing == nil && !own.At.Checkpoint.IsEnd() { // prepare replaces End with a position
@@ -101,7 +100,7 @@ func (s *session) subscribe(ctx context.Context, own *states.Own) error {
 	loaded := own.At
 	verifier := &history.Verifier{Point: loaded}
 	connection := private.Session(s.cfg.Client).Connection()
-	s.onNotice = func(n subscription.Notice) { s.receiveNotice(ctx, n) }
+	s.onNotice = func(n subscription.Notice) { s.reportNotice(ctx, n) }
 
 	passes, err := s.passesUpTo(own)
 	if err != nil {
@@ -122,7 +121,6 @@ func (s *session) subscribe(ctx context.Context, own *states.Own) error {
 	}
 
 	erasure.Announce() // the checkpoint may be past an erasure that another instance has handled
-	s.sub = sub
 	s.retryPolicy.Reset()
 	s.problems.Clear(problems.StreamFails)
 	s.problems.Clear(problems.StoreFails)
@@ -132,7 +130,7 @@ func (s *session) subscribe(ctx context.Context, own *states.Own) error {
 	if loaded.Checkpoint.IsEnd() {
 		s.cursor.MoveTo(verifier.Identify(s.deliveryCtx))
 	}
-	s.searchedTo = s.position()
+	s.reader = reader{cfg: s.cfg, sub: sub, passedAt: time.Now(), searchedTo: s.position()}
 
 	published := s.cursor.Point()
 	// When we start at the end of the stream, do not publish the exact position until it is saved. Users take it as a
@@ -141,7 +139,7 @@ func (s *session) subscribe(ctx context.Context, own *states.Own) error {
 	if loaded.Checkpoint.IsEnd() {
 		published = loaded
 	}
-	s.tracker.RecordSubscribed(s.sub, published, loaded.Fingerprint, connection)
+	s.tracker.RecordSubscribed(sub, published, loaded.Fingerprint, connection)
 	return nil
 }
 
@@ -173,7 +171,7 @@ func (s *session) watchNotices() func(subscription.Notice) {
 
 func (s *session) unsubscribe() {
 	s.tracker.RecordUnsubscribed()
-	_ = s.sub.Close()
+	_ = s.reader.sub.Close()
 }
 
 // prepare stores what must be durable before we handle any event, such as the starting position of a new listener.

@@ -14,8 +14,8 @@ import (
 // resetTimeout limits how long a reset waits for the server, because the listener is paused meanwhile.
 const resetTimeout = 30 * time.Second
 
-// Reset has the records whose events a listener gets again after a reset. A session invalidates those of its own policy,
-// but the policy can change with any release, so the reset does it too.
+// Reset has the records whose events a listener gets again after a reset. A session invalidates those of its own
+// policy, but the policy can change with any release, so the reset does it too.
 type Reset struct {
 	from  eventstore.Checkpoint
 	ahead map[*Log]Ahead
