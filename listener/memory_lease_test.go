@@ -18,6 +18,7 @@ type leasedTxStore struct {
 
 	mu     sync.Mutex              // guards the fields below
 	leases map[string]*memoryLease // leases that were not released, by name
+	denied map[string]bool         // the names whose leases may not be renewed
 	count  int                     // number of leases so far
 }
 
@@ -73,7 +74,22 @@ func (l *memoryLease) update(change func()) error {
 
 func (l *memoryLease) extend() { l.until = time.Now().Add(l.ttl) }
 
-func (l *memoryLease) Renew(context.Context) error { return l.update(l.extend) }
+func (l *memoryLease) Renew(context.Context) error {
+	l.store.mu.Lock()
+	isDenied := l.store.denied[l.name]
+	l.store.mu.Unlock()
+	if isDenied {
+		return eventstore.ErrAccessDenied
+	}
+	return l.update(l.extend)
+}
+
+// denyRenewals replaces the names whose leases may not be renewed.
+func (l *leasedTxStore) denyRenewals(names map[string]bool) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.denied = names
+}
 
 func (l *memoryLease) Release(context.Context) error {
 	return l.update(func() { delete(l.store.leases, l.name) })
