@@ -26,8 +26,8 @@ func inBuildWith(t *testing.T, client *eventstore.Client, pool *pgxpool.Pool, dd
 
 	cfg, handler := direct.Open(build.Listener)
 	return func(do func(*pgxstore.Tx) error) error {
-		return handler.InTx(t.Context(), cfg.Name, func(tx direct.Tx, at eventstore.Checkpoint) (eventstore.Checkpoint, error) {
-			return at, do(tx.Value.(*pgxstore.Tx))
+		return handler.InTx(t.Context(), cfg.Name, func(tx any, at eventstore.Checkpoint) (eventstore.Checkpoint, error) {
+			return at, do(tx.(*pgxstore.Tx))
 		})
 	}
 }

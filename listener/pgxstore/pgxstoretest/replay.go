@@ -38,8 +38,8 @@ func newReplayer(ctx context.Context, build *pgxstore.Build) (*replayer, error) 
 
 	// This needs a transaction of its own, because one in which a handler runs may use no table outside the build.
 	var d declaration
-	err := r.rolledBack(ctx, func(tx direct.Tx) (err error) {
-		d, err = r.readDeclaration(ctx, tx.Value.(*pgxstore.Tx))
+	err := r.rolledBack(ctx, func(tx *pgxstore.Tx) (err error) {
+		d, err = r.readDeclaration(ctx, tx)
 		return err
 	})
 	if err != nil {
@@ -61,11 +61,11 @@ func newReplayer(ctx context.Context, build *pgxstore.Build) (*replayer, error) 
 }
 
 // rolledBack calls do in a transaction of the build, and rolls it back. The store may repeat the call.
-func (r *replayer) rolledBack(ctx context.Context, do func(direct.Tx) error) error {
+func (r *replayer) rolledBack(ctx context.Context, do func(*pgxstore.Tx) error) error {
 	errRollBack := errors.New("roll back")
 	var failure error
-	err := r.handler.InTx(ctx, r.schema, func(tx direct.Tx, at eventstore.Checkpoint) (eventstore.Checkpoint, error) {
-		failure = do(tx)
+	err := r.handler.InTx(ctx, r.schema, func(tx any, at eventstore.Checkpoint) (eventstore.Checkpoint, error) {
+		failure = do(tx.(*pgxstore.Tx))
 		return at, errors.Join(failure, errRollBack)
 	})
 	if failure != nil || errors.Is(err, errRollBack) {
@@ -106,7 +106,7 @@ func (r *replayer) replayUpTo(ctx context.Context, runs int) error {
 		}
 
 		var snapshots []snapshot
-		err := r.rolledBack(ctx, func(tx direct.Tx) (err error) {
+		err := r.rolledBack(ctx, func(tx *pgxstore.Tx) (err error) {
 			snapshots, err = r.handleSample(ctx, tx)
 			return err
 		})
@@ -126,8 +126,7 @@ const fixOutput = `SELECT set_config('TimeZone', 'UTC', true), set_config('DateS
 	set_config('extra_float_digits', '1', true)`
 
 // handleSample returns the tables after each event.
-func (r *replayer) handleSample(ctx context.Context, open direct.Tx) ([]snapshot, error) {
-	tx := open.Value.(*pgxstore.Tx)
+func (r *replayer) handleSample(ctx context.Context, tx *pgxstore.Tx) ([]snapshot, error) {
 	tx.Queue(fixOutput)
 
 	tables := newSnapshotter(r.schema)
@@ -135,7 +134,7 @@ func (r *replayer) handleSample(ctx context.Context, open direct.Tx) ([]snapshot
 	for i, e := range r.sample {
 		_, err := r.handler.Call(ctx, tx, []eventstore.ResolvedEvent{e.ResolvedEvent})
 		if err == nil {
-			err = open.Flush()
+			err = direct.Flush(tx)
 		}
 		if err != nil {
 			return nil, fmt.Errorf("the event %s of the sample fails: %w", e, err)
