@@ -22,9 +22,6 @@ type folded struct {
 	notes     *guard.Notes // what the copies of the state must keep
 }
 
-// share records that others have the memory of the state too.
-func (f *folded) share() { f.ownsState = false }
-
 func (s *scopes) setGuard(stateType reflect.Type, cfg *FoldedConfig[any, any]) {
 	warn := func() {
 		s.server.Client.Logger().Warn("the states of a store are expensive to copy: set FoldedConfig.Clone or Config.Immutable",

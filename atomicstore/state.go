@@ -24,6 +24,6 @@ func newScopeState(m engine.Watermark, state any) *scopeState {
 // copy returns a shallow copy to which events can be added.
 func (p *scopeState) copy() *scopeState {
 	next := *p
-	next.share()
+	next.ownsState = false // p has the memory of the state too
 	return &next
 }

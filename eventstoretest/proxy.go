@@ -3,6 +3,7 @@ package eventstoretest
 import (
 	"context"
 	"errors"
+	"maps"
 	"net"
 	"slices"
 	"sync"
@@ -10,6 +11,7 @@ import (
 	"time"
 
 	"github.com/goeventstore/eventstore/internal/base/localcert"
+	"github.com/goeventstore/eventstore/internal/base/pause"
 	"github.com/goeventstore/eventstore/internal/base/secure"
 )
 
@@ -145,7 +147,6 @@ func (p *proxy) close() {
 }
 
 func (p *proxy) accept(ctx context.Context, at *port, listener net.Listener) {
-	const pause = 5 * time.Millisecond
 	for {
 		client, err := listener.Accept()
 		if err == nil {
@@ -158,11 +159,7 @@ func (p *proxy) accept(ctx context.Context, at *port, listener net.Listener) {
 
 		// The error may be temporary, such as too many open files, so try again shortly.
 		p.trace.recordFailure(0, "accept: "+err.Error())
-		timer := time.NewTimer(pause)
-		select {
-		case <-timer.C:
-		case <-ctx.Done():
-			timer.Stop()
+		if pause.For(ctx, 5*time.Millisecond) != nil {
 			return
 		}
 	}
@@ -208,10 +205,7 @@ func (p *proxy) removeLink(l *link) {
 // cut resets all open connections.
 func (p *proxy) cut() {
 	p.mu.Lock()
-	links := make([]*link, 0, len(p.links))
-	for l := range p.links {
-		links = append(links, l)
-	}
+	links := slices.Collect(maps.Keys(p.links))
 	p.mu.Unlock()
 
 	for _, l := range links {
@@ -261,16 +255,15 @@ type link struct {
 	client  net.Conn
 	severed chan struct{} // closed when the link is interrupted and forwards no more frames
 
-	mu            sync.Mutex // guards the fields below
-	server        net.Conn   // nil while connecting
-	isInterrupted bool       // the severed channel has been closed
+	mu     sync.Mutex // guards server, and the closing of severed
+	server net.Conn   // nil while connecting
 }
 
 // run forwards traffic until both directions are done, and then closes both connections.
 func (l *link) run(server net.Conn) {
 	l.mu.Lock()
 	l.server = server
-	isInterrupted := l.isInterrupted
+	isInterrupted := l.isSevered()
 	l.mu.Unlock()
 
 	if isInterrupted {
@@ -295,9 +288,8 @@ func (l *link) markInterrupted() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 
-	first := !l.isInterrupted
+	first := !l.isSevered()
 	if first {
-		l.isInterrupted = true
 		close(l.severed)
 	}
 	return first

@@ -6,6 +6,7 @@ import (
 	"fmt"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/listener/internal/errkind"
 	"github.com/goeventstore/eventstore/listener/internal/eventinfo"
 )
 
@@ -40,7 +41,7 @@ func (c *checker) repairEachStream(ctx context.Context) error {
 		// Don't report this as a bug in the handler. It means that Repair does not support this listener.
 		case errors.Is(err, eventstore.ErrArgument):
 			return fmt.Errorf("call Model.Repair: %w", err)
-		case err != nil && !isRemoved(err):
+		case err != nil && !errkind.IsMissing(err): // Repair cannot replay a stream that was deleted or truncated
 			return failure(repair+" fails", err)
 		}
 		err = c.expect(ctx, len(c.events), "after "+repair)
@@ -49,12 +50,6 @@ func (c *checker) repairEachStream(ctx context.Context) error {
 		}
 	}
 	return nil
-}
-
-// isRemoved reports whether err means that a stream was deleted or truncated, so that Repair cannot replay its events.
-func isRemoved(err error) bool {
-	return errors.Is(err, eventstore.ErrStreamDeleted) || errors.Is(err, eventstore.ErrStreamNotFound) ||
-		errors.Is(err, eventstore.ErrEventNotFound)
 }
 
 // lastOfEachStream returns the last event of each stream. The streams are in order of first appearance.
