@@ -59,8 +59,7 @@ func (n *clusterNode) serves() bool {
 func leaderInfo(n httpapi.Identity) *pb.LeaderInfo {
 	n = n.Advertised()
 	port := func(p int) *int32 {
-		narrow := int32(p)
-		return &narrow
+		return new(int32(p))
 	}
 
 	info := &pb.LeaderInfo{

@@ -113,7 +113,6 @@ func (f *ServerSource) readBounds(ctx context.Context, s *Stream, a *streamBound
 	}
 
 	err := f.readEnds(ctx, s, a)
-	var rejected *eventstore.ServerError
 	switch {
 	case errors.Is(err, eventstore.ErrStreamDeleted):
 	case transport.IsDeniedByNode(err) && RulesOf(s.From.Metadata).MaxAge == 0:
@@ -123,7 +122,7 @@ func (f *ServerSource) readBounds(ctx context.Context, s *Stream, a *streamBound
 		// Give up on this stream. If its events expire by age, we need the read to tell which are left. And if the
 		// denial came from a proxy, it does not tell us what the server itself allows.
 		s.fail("%w", err)
-	case errors.As(err, &rejected):
+	case errors.As(err, new(*eventstore.ServerError)):
 		s.fail("the source cannot read the stream (check its metadata): %w", err)
 	default:
 		a.known = true

@@ -41,8 +41,7 @@ func Dial(ctx context.Context, network, addr string) (net.Conn, error) {
 			return nil, err
 		}
 
-		reached := c.RemoteAddr().String()
-		isFirst := pin.remote.CompareAndSwap(nil, &reached)
+		isFirst := pin.remote.CompareAndSwap(nil, new(c.RemoteAddr().String()))
 		if isFirst {
 			return c, nil
 		}

@@ -44,9 +44,9 @@ func (s *Server) startOnFreePorts() (err error) {
 		s.server.HTTP = loopback(port)
 		s.server.TCP = loopback(tcp)
 
-		var failed *portError
 		err = s.startNodes()
-		if !errors.As(err, &failed) {
+		failed, ok := errors.AsType[*portError](err)
+		if !ok {
 			return err
 		}
 

@@ -187,8 +187,7 @@ func (s *session) write(frames []byte) error {
 		// Extend the read timeout while the client downloads a large reply. An idle client shows that it is alive by
 		// answering our heartbeats, but we cannot send any until this write ends.
 		if len(frames) > writeSize {
-			until := time.Now().Add(clientTimeout + heartbeatInterval)
-			s.extendedReadDeadline.Store(&until)
+			s.extendedReadDeadline.Store(new(time.Now().Add(clientTimeout + heartbeatInterval)))
 		}
 		_ = s.SetWriteDeadline(time.Now().Add(clientTimeout)) // if this fails, the Write below fails too
 		if _, err := s.Conn.Write(part); err != nil {

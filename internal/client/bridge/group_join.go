@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/google/uuid"
-	"google.golang.org/protobuf/proto"
 
 	"github.com/goeventstore/eventstore/internal/base/pause"
 	"github.com/goeventstore/eventstore/internal/protocol/rpc"
@@ -40,7 +39,7 @@ func (r *request) joinGroup(ctx context.Context) error {
 		}
 
 		confirmation := &pb.PersistentSubscriptionConfirmation{
-			LastCommitPosition: proto.Int64(-1),
+			LastCommitPosition: new(int64(-1)),
 			SubscriptionId:     new(stream + "::" + group),
 		}
 		if isAll {

@@ -24,8 +24,8 @@ type httpError struct {
 
 func (e *httpError) Error() string { return e.status.Message }
 
-func asHTTPError(err error) (e *httpError) {
-	_ = errors.As(err, &e)
+func asHTTPError(err error) *httpError {
+	e, _ := errors.AsType[*httpError](err)
 	return e
 }
 

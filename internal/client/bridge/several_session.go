@@ -104,7 +104,7 @@ func encodeSession(m *rpcpb.SeveralRequest) (body []byte, err error) {
 		p := byName[stream]
 		if p == nil {
 			// Say "any version" explicitly, or the server's errors would wrongly claim that we expected version 0.
-			p = &rpcpb.SessionPart{Stream: stream, Expected: proto.Int64(expectAny)}
+			p = &rpcpb.SessionPart{Stream: stream, Expected: new(int64(expectAny))}
 			byName[stream], parts = p, append(parts, p)
 		}
 		if p != parts[len(parts)-1] {

@@ -42,8 +42,8 @@ func kindOf(err error) (kind, *rpc.Status) {
 	if e := asHTTPError(err); e != nil {
 		return e.kind, &e.status
 	}
-	var s *rpc.Status
-	if !errors.As(err, &s) {
+	s, ok := errors.AsType[*rpc.Status](err)
+	if !ok {
 		return noStatus, nil
 	}
 

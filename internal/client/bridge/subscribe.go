@@ -311,7 +311,7 @@ func (r *request) subscribeToEnd(ctx context.Context, stream string, resolve boo
 	}
 
 	r.confirm(messages.SubscriptionConfirmation, &pb.SubscriptionConfirmation{
-		LastCommitPosition: proto.Int64(-1),
+		LastCommitPosition: new(int64(-1)),
 		LastEventNumber:    &last,
 	})
 	return c, last, err

@@ -57,7 +57,7 @@ func (v View) Follow(r *store.Record) (target *store.Record, stream string, err 
 	}
 
 	_, target, err = v.Event(stream, number)
-	if text := ReadError(""); errors.As(err, &text) {
+	if errors.As(err, new(ReadError)) {
 		err = nil
 	}
 	return target, stream, err

@@ -267,7 +267,7 @@ func readPage(v core.View, stream string, r groups.Read, follow bool) (events []
 		e.Replayed = r.Parked
 		events = append(events, e)
 	})
-	if text := core.ReadError(""); errors.As(err, &text) {
+	if errors.As(err, new(core.ReadError)) {
 		return nil, -1, true, nil
 	}
 	return events, p.Next, p.EndOfStream, err

@@ -87,7 +87,7 @@ func (s *streamCursor) begin() error {
 	}
 
 	first, err := s.reader.FirstReadable(s.stream, &info)
-	if text := core.ReadError(""); errors.As(err, &text) {
+	if text, ok := errors.AsType[core.ReadError](err); ok {
 		return rpc.NewStatus(rpc.Unknown, string(text))
 	}
 

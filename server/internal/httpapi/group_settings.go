@@ -172,8 +172,7 @@ func (c *call) newerGroupSettings(body []byte) (*groupSettings, *response) {
 // validateSettings returns s if the settings are valid, and a 400 response if they are not.
 func (c *call) validateSettings(s *groupSettings) (*groupSettings, *response) {
 	if reason := s.problem(); reason != "" {
-		rejection := badRequest("%s", reason)
-		return nil, &rejection
+		return nil, new(badRequest("%s", reason))
 	}
 	return s, nil
 }

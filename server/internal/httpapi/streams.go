@@ -101,8 +101,7 @@ const (
 )
 
 func badHeader(name string) *response {
-	answer := badRequest("%s header in wrong format.", name)
-	return &answer
+	return new(badRequest("%s header in wrong format.", name))
 }
 
 // boolHeader parses a request header that must be "true" or "false". It returns defaultValue if the header is absent.

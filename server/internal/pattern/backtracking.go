@@ -36,7 +36,7 @@ func compileBacktracking(pattern string) (b *backtracking, err error) {
 
 	pattern = dotnet.ForRegexp2(pattern)
 	tree, err := syntax.Parse(pattern, syntax.ParseOptions{})
-	if invalid := new(syntax.Error); errors.As(err, &invalid) { // reword the error, which quotes the whole pattern
+	if invalid, ok := errors.AsType[*syntax.Error](err); ok { // reword the error, which quotes the whole pattern
 		return nil, fmt.Errorf(string(invalid.Code), invalid.Args...)
 	}
 	if err != nil {

@@ -126,7 +126,7 @@ func (p *Projector) follow(r *store.Record) (target *store.Record, ok bool, err 
 	v := p.node.View()
 	v.At = r.Commit
 	result, target, err := v.Event(stream, number)
-	if unreadable := core.ReadError(""); errors.As(err, &unreadable) {
+	if errors.As(err, new(core.ReadError)) {
 		err = nil
 	}
 	return target, result != messages.ReadEventNoStream && result != messages.ReadEventStreamDeleted, err

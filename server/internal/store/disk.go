@@ -179,8 +179,7 @@ func (d *Disk) Commit() error {
 	}
 
 	d.heads.committed(d.streams)
-	tip := d.staged
-	d.tip.Store(&tip)
+	d.tip.Store(new(d.staged))
 	d.clearStaged()
 	return nil
 }

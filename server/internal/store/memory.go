@@ -146,8 +146,7 @@ func (m *Memory) stage(r *Record) error {
 
 // Commit implements Store.
 func (m *Memory) Commit() error {
-	tip := m.staged
-	m.tip.Store(&tip)
+	m.tip.Store(new(m.staged))
 	return nil
 }
 

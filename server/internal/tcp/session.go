@@ -181,8 +181,8 @@ const finalWriteTimeout = 30 * time.Second
 
 // endWithError closes the session. If err is a protocol error, the client receives it before the socket is closed.
 func (c *session) endWithError(err error) {
-	var fault errProtocol
-	if !errors.As(err, &fault) {
+	fault, ok := errors.AsType[errProtocol](err)
+	if !ok {
 		c.end(err)
 		return
 	}
@@ -198,7 +198,7 @@ func (c *session) endWithError(err error) {
 
 // frameText returns the error message for an unreadable frame, worded as EventStoreDB words it.
 func frameText(err error) string {
-	if length := new(messages.LengthError); errors.As(err, &length) {
+	if length, ok := errors.AsType[*messages.LengthError](err); ok {
 		return fmt.Sprintf("Invalid TCP frame received. Error: Package size is out of bounds: %d (max: %d)..",
 			length.Length, messages.MaxFrame)
 	}
