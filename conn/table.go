@@ -322,13 +322,10 @@ func (c *Conn) Open(k Ticket, r messages.Request, credentials []byte, w Waiter) 
 
 // Send sends r with the correlation ID of an open exchange.
 func (c *Conn) Send(k Ticket, r messages.Request, credentials []byte) error {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-
-	if err := c.queue(k, r, credentials); err != nil {
+	if err := c.Queue(k, r, credentials); err != nil {
 		return err
 	}
-	c.out.signal()
+	c.Flush()
 	return nil
 }
 
@@ -336,11 +333,7 @@ func (c *Conn) Send(k Ticket, r messages.Request, credentials []byte) error {
 func (c *Conn) Queue(k Ticket, r messages.Request, credentials []byte) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.queue(k, r, credentials)
-}
 
-// queue adds a request to the outbox without waking the write loop. The caller must hold c.mu.
-func (c *Conn) queue(k Ticket, r messages.Request, credentials []byte) error {
 	if c.cause != nil {
 		return c.cause
 	}

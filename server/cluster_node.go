@@ -58,19 +58,15 @@ func (n *clusterNode) serves() bool {
 // points into n. Otherwise, the result would change when the leader restarts and records its addresses again.
 func leaderInfo(n httpapi.Identity) *pb.LeaderInfo {
 	n = n.Advertised()
-	port := func(p int) *int32 {
-		return new(int32(p))
-	}
-
 	info := &pb.LeaderInfo{
 		ExternalTcpAddress: &n.TCP.IP,
-		ExternalTcpPort:    port(n.TCP.Port),
+		ExternalTcpPort:    new(int32(n.TCP.Port)),
 		HttpAddress:        &n.HTTP.IP,
-		HttpPort:           port(n.HTTP.Port),
+		HttpPort:           new(int32(n.HTTP.Port)),
 	}
 	if n.Secure.Port != 0 {
 		info.ExternalSecureTcpAddress = &n.TCP.IP
-		info.ExternalSecureTcpPort = port(n.Secure.Port)
+		info.ExternalSecureTcpPort = new(int32(n.Secure.Port))
 	}
 	return info
 }

@@ -64,9 +64,6 @@ func (c *Call) Wait(ctx context.Context) bool {
 // Err returns why a completed call has failed, or nil.
 func (c *Call) Err() error { return c.err }
 
-// Context returns the context of a call that was started, as the observer has wrapped it.
-func (c *Call) Context() context.Context { return c.async.ctx }
-
 // Discard cancels a call that was started and whose result is not needed.
 func (c *Call) Discard() {
 	_ = c.cancel()
