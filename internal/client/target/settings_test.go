@@ -71,8 +71,12 @@ func TestTheTableOfConnectionStringsIsComplete(t *testing.T) {
 
 // Each setting of Extreme has a valid target, an existing option, or a reason why there is none.
 func TestSettingsOfExtremeAreDocumented(t *testing.T) {
-	source, err := os.ReadFile("../../../options.go")
-	require.NoError(t, err)
+	var source []byte
+	for _, name := range []string{"options.go", "call_options.go"} {
+		text, err := os.ReadFile("../../../" + name)
+		require.NoError(t, err)
+		source = append(source, text...)
+	}
 	var settings []string
 	for _, row := range tables(t)["Extreme settings"] {
 		settings = append(settings, row[0])
