@@ -2,6 +2,7 @@ package server
 
 import (
 	"context"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -81,8 +82,7 @@ func StartCluster(nodes int, cfg Config) (*Cluster, error) {
 		return nil, errors.New("Config.HTTP must not be Off: the nodes of a cluster gossip over HTTP")
 	}
 
-	cfg, now := cfg.withDefaults()
-	cfg.Now = now
+	cfg = cfg.withDefaults()
 	c := &Cluster{
 		cfg:       cfg,
 		log:       cfg.Logger,
@@ -94,10 +94,7 @@ func StartCluster(nodes int, cfg Config) (*Cluster, error) {
 	}
 
 	id := uuid.New()
-	seed := uint64(0)
-	for _, b := range id[:8] {
-		seed = seed<<8 | uint64(b)
-	}
+	seed := binary.BigEndian.Uint64(id[:])
 	c.world = quorum.New(nodes, seed, time.Now(), (*clusterHost)(c))
 	if !cfg.Dialect.rules().PublishesUncommitted() {
 		c.world.PublishOnlyCommitted()
@@ -164,7 +161,7 @@ func (c *Cluster) newSlot(id int) (*nodeSlot, error) {
 // Every method except Lock requires the cluster's lock to be held.
 type clusterHost Cluster
 
-// Changed implements quorum.Host.
+// Changed implements quorum.Host and core.Cluster.
 func (h *clusterHost) Changed(node int) { h.toNotify[node] = true }
 
 // Lock implements core.Cluster.
@@ -172,9 +169,6 @@ func (h *clusterHost) Lock() *quorum.World { return (*Cluster)(h).lock() }
 
 // Unlock implements core.Cluster.
 func (h *clusterHost) Unlock() { (*Cluster)(h).unlock() }
-
-// Notify implements core.Cluster.
-func (h *clusterHost) Notify(node int) { h.toNotify[node] = true }
 
 // Node implements core.Cluster.
 func (h *clusterHost) Node(id int) *core.Node {
@@ -321,7 +315,7 @@ func (c *Cluster) start(w *quorum.World, id int) error {
 	cfg.node = n
 	cfg.Listen = n.gate.Listen(c.cfg.Listen)
 	n.role.Store(&nodeRole{state: quorum.Unknown})
-	s, err := start(&cfg, log, cfg.Now)
+	s, err := start(&cfg, log)
 	if err != nil {
 		return fmt.Errorf("node %d: %w", id, err)
 	}

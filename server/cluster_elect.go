@@ -103,20 +103,3 @@ func (c *Cluster) checkElectable(w *quorum.World, id int) error {
 	}
 	return nil
 }
-
-// resign makes the server step down if it is the leader of a cluster. It does nothing on a standalone server, which
-// would only elect itself again.
-func (s *Server) resign() {
-	if n := s.cluster; n != nil {
-		n.cluster.lock().Resign(n.id)
-		n.cluster.unlock()
-	}
-}
-
-// setPriority sets the server's priority in leader elections. It does nothing on a standalone server.
-func (s *Server) setPriority(priority int) {
-	if n := s.cluster; n != nil {
-		n.cluster.lock().Prefer(n.id, priority)
-		n.cluster.unlock()
-	}
-}

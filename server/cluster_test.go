@@ -562,7 +562,7 @@ func TestALeaderIsToldToShutDown(t *testing.T) {
 		n, err := c.node(leader)
 		require.NoError(t, err)
 		told := time.Now()
-		n.server.shutDown()()
+		(*host)(n.server).ShutDown()()
 		require.Equal(t, messages.SubscriptionDropped, l.reply(sub).command)
 		reason, _ := l.notHandled(l.reply(l.writes("s", -1, "a", true)))
 		require.Equal(t, pb.NotHandled_NotReady, reason)

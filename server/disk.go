@@ -10,18 +10,25 @@ import (
 	"path/filepath"
 	"time"
 
+	"github.com/goeventstore/eventstore/server/internal/core"
 	"github.com/goeventstore/eventstore/server/internal/store"
 )
 
 // ErrLogRemoved reports that the database file was removed, replaced or truncated while the server had it open.
 var ErrLogRemoved = store.ErrRemoved
 
-// warnIfNewDatabase logs a warning if the database file has just been created. Otherwise, a wrong directory or an
-// unmounted disk would look like a server without events.
-func warnIfNewDatabase(to *slog.Logger, log store.Store) {
-	if d, ok := log.(*store.Disk); ok && d.IsNew() {
-		to.LogAttrs(context.Background(), slog.LevelWarn, "no database found, created a new one", slog.String("path", d.Path()))
+// openStore opens the database, and logs a warning if its file has just been created. Otherwise, a wrong directory or
+// an unmounted disk would look like a server without events.
+func openStore(cfg *Config) (store.Store, error) {
+	log, err := core.OpenStore(cfg.DB)
+	if err != nil {
+		return nil, fmt.Errorf("open database: %w", err)
 	}
+
+	if d, ok := log.(*store.Disk); ok && d.IsNew() {
+		cfg.Logger.LogAttrs(context.Background(), slog.LevelWarn, "no database found, created a new one", slog.String("path", d.Path()))
+	}
+	return log, nil
 }
 
 // diskCheckInterval is how often the server checks that its database file still exists. Every commit also checks the

@@ -231,13 +231,13 @@ func (c *committing) Commit() error {
 
 // startCommitting starts a server whose commits the caller controls.
 func startCommitting(cfg Config) (*Server, *committing, error) {
-	cfg, now := cfg.withDefaults()
+	cfg = cfg.withDefaults()
 	log, err := core.OpenStore(cfg.DB)
 	if err != nil {
 		return nil, nil, err
 	}
 	c := &committing{Store: log}
-	s, err := start(&cfg, c, now)
+	s, err := start(&cfg, c)
 	return s, c, err
 }
 
@@ -295,13 +295,13 @@ func TestAServerStartsWithoutDiskSpaceForItsEpochRecord(t *testing.T) {
 	require.NoError(t, n.Close())
 
 	network := memnet.New()
-	cfg, now := Config{Listen: network.Listen, DB: dir}.withDefaults()
+	cfg := Config{Listen: network.Listen, DB: dir}.withDefaults()
 	log, err := core.OpenStore(dir)
 	require.NoError(t, err)
 	c := &committing{Store: log}
 	full := func(func() error) error { return errors.New("no space left on device") }
 	c.commit.Store(&full)
-	s, err := start(&cfg, c, now)
+	s, err := start(&cfg, c)
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, s.Close()) })
 	p := (&node{Server: s, network: network}).peer(t)

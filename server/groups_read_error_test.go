@@ -35,8 +35,8 @@ func runWithUnreadable(t *testing.T, stream string) (*node, *unreadable) {
 	log := &unreadable{Store: memory, stream: stream}
 
 	network := memnet.New()
-	cfg, now := Config{Listen: network.Listen}.withDefaults()
-	s, err := start(&cfg, log, now)
+	cfg := Config{Listen: network.Listen}.withDefaults()
+	s, err := start(&cfg, log)
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, s.Close()) })
 	return &node{Server: s, network: network}, log

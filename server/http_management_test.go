@@ -281,16 +281,16 @@ func (h *stayingHost) ShutDown() (rest func()) { return func() { h.shutdowns++ }
 // TestPermissionsOverHTTP checks who may manage the server and the users.
 func TestPermissionsOverHTTP(t *testing.T) {
 	n := run(t)
-	host := &stayingHost{Host: (*httpHost)(n.Server)}
+	staying := &stayingHost{Host: (*host)(n.Server)}
 	side := httpapi.New(&httpapi.Config{
-		URL: n.httpURL, TCPURL: n.url, Node: n.core, Users: n.users, Groups: n.groups, Host: host, Dialect: new(core.Rules), Log: n.log,
+		URL: n.httpURL, TCPURL: n.url, Node: n.core, Users: n.users, Groups: n.groups, Host: staying, Dialect: new(core.Rules), Log: n.log,
 	})
 	for login, status := range map[string]int{"": http.StatusUnauthorized, "admin": http.StatusOK, "ops": http.StatusOK, "nobody": http.StatusUnauthorized} {
 		require.Equal(t, httpReply{status: status}, ask(t, side, http.MethodPost, "/admin/scavenge", "", login), login)
 		a := ask(t, side, http.MethodPost, "/admin/shutdown", "", login)
 		require.Equal(t, status, a.status, login)
 	}
-	require.Equal(t, 2, host.shutdowns)
+	require.Equal(t, 2, staying.shutdowns)
 	for _, c := range []struct {
 		method, path, body string
 		anonymous, ops     int
@@ -338,7 +338,7 @@ func TestHealth(t *testing.T) {
 		expect(http.StatusNoContent, "", "/health/live")
 		expect(http.StatusOK, "ready\n", "/health/ready")
 		expect(http.StatusNotFound, "", "/health")
-		rest := n.shutDown()
+		rest := (*host)(n.Server).ShutDown()
 		expect(http.StatusNoContent, "", "/health/live")
 		expect(http.StatusServiceUnavailable, "shutting down\n", "/health/ready")
 		rest()

@@ -34,7 +34,7 @@ func TestAServerThatShutsDownRejectsAcks(t *testing.T) {
 		n := run(t)
 		n.group(t, usualGroup("s"))
 		member := n.peer(t).connect("s", 10)
-		rest := n.shutDown()
+		rest := (*host)(n.Server).ShutDown()
 		member.refusesAllReads()
 		rest()
 		require.Equal(t, messages.SubscriptionDropped, member.reply(member.id).command)

@@ -1,11 +1,6 @@
 package server
 
-import (
-	"errors"
-	"fmt"
-
-	"github.com/goeventstore/eventstore/server/internal/core"
-)
+import "errors"
 
 // Restart closes the server if it is still running, and returns a new one with the same configuration, addresses and
 // events, even without Config.DB. As with a real server, clients must reconnect, and persistent subscriptions resume
@@ -21,13 +16,12 @@ func (s *Server) Restart() (*Server, error) {
 	log := s.core.Store
 	if cfg.DB != "" {
 		var err error
-		if log, err = core.OpenStore(cfg.DB); err != nil {
-			return nil, fmt.Errorf("open database: %w", err)
+		if log, err = openStore(&cfg); err != nil {
+			return nil, err
 		}
-		warnIfNewDatabase(cfg.Logger, log)
 	}
 
-	next, err := start(&cfg, log, s.core.Now)
+	next, err := start(&cfg, log)
 	if err != nil {
 		return nil, errors.Join(err, log.Close())
 	}

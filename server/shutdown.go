@@ -13,15 +13,15 @@ const (
 	nodeShutdownTime = 550 * time.Millisecond
 )
 
-// shutDown handles a client's shutdown request as a real server does. The server rejects requests from now on.
+// ShutDown handles a client's shutdown request as a real server does. The server rejects requests from now on.
 //
 // The caller must call the returned function, normally after sending its reply. That function drops all subscriptions
 // and schedules the server to close a moment later, without waiting for it.
-func (s *Server) shutDown() (finish func()) {
-	if !s.core.StopServing() {
+func (h *host) ShutDown() (finish func()) {
+	if !h.core.StopServing() {
 		return func() {}
 	}
-	return s.dropClientsAndClose
+	return (*Server)(h).dropClientsAndClose
 }
 
 // dropClientsAndClose ends all subscriptions and waiting gRPC calls, and closes the server in the background after a

@@ -26,8 +26,8 @@ func TestShutdown(t *testing.T) {
 		member.gets(got{subject: "0@s"})
 		all, _ := p.subscribe("", "admin", "changeit")
 
-		rest := n.shutDown()
-		n.shutDown()() // a second time
+		rest := (*host)(n.Server).ShutDown()
+		(*host)(n.Server).ShutDown()() // a second time
 		// A client that had the reply to the shutdown request could still write sometimes.
 		refused := other.call(&messages.Append{Stream: "s", Expected: core.ExpectAny, Events: events("b")})
 		require.Equal(t, messages.NotHandled, refused.command)

@@ -8,6 +8,7 @@ import (
 
 	"github.com/google/uuid"
 
+	"github.com/goeventstore/eventstore/internal/base/wake"
 	"github.com/goeventstore/eventstore/messages"
 )
 
@@ -112,12 +113,8 @@ func (a *appends) release(id messages.ID) {
 	if p.size > largeAppend {
 		<-a.large
 	}
-	for _, waiter := range []chan struct{}{a.wakeAdd, a.wakeWaitForAll} {
-		select {
-		case waiter <- struct{}{}:
-		default:
-		}
-	}
+	wake.Up(a.wakeAdd)
+	wake.Up(a.wakeWaitForAll)
 }
 
 // releaseAll stops counting unanswered appends against the limits. Call it only after the bridge has stopped.

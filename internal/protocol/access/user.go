@@ -22,13 +22,10 @@ func (u *User) hasRole(role string) bool {
 		return false
 	}
 
-	for _, own := range u.Roles {
-		matches := own == role || !u.ExactCase && strings.EqualFold(own, role)
-		if matches {
-			return true
-		}
+	if u.ExactCase {
+		return slices.Contains(u.Roles, role)
 	}
-	return false
+	return slices.ContainsFunc(u.Roles, func(own string) bool { return strings.EqualFold(own, role) })
 }
 
 // IsOperator reports whether the user may start a scavenge or shut the server down.

@@ -10,10 +10,12 @@ import (
 	"github.com/goeventstore/eventstore/messages/pb"
 )
 
+const prefix = "$idx-"
+
+// The name of a category or of an event type follows these prefixes in the name of its index.
 const (
-	prefix         = "$idx-"
-	categoryPrefix = "$idx-ce-"
-	typePrefix     = "$idx-et-"
+	CategoryPrefix = "$idx-ce-"
+	TypePrefix     = "$idx-et-"
 )
 
 // All is the index that contains every indexed event.
@@ -31,10 +33,10 @@ func NeedsGRPC(name string) error {
 const Advice = "filter by category, stream prefix or event type instead, which works on every server"
 
 // Category returns the stream category that an index covers, or "" if it is not a category index.
-func Category(name string) string { return after(name, categoryPrefix) }
+func Category(name string) string { return after(name, CategoryPrefix) }
 
 // EventType returns the event type that an index covers, or "" if it is not an event type index.
-func EventType(name string) string { return after(name, typePrefix) }
+func EventType(name string) string { return after(name, TypePrefix) }
 
 func after(name, prefix string) string {
 	if rest, ok := strings.CutPrefix(name, prefix); ok {
@@ -55,7 +57,7 @@ func Of(m *pb.Filter) string {
 
 // IsUserDefined reports whether only the server knows which events an index has.
 func IsUserDefined(name string) bool {
-	return name != All && !strings.HasPrefix(name, categoryPrefix) && !strings.HasPrefix(name, typePrefix)
+	return name != All && !strings.HasPrefix(name, CategoryPrefix) && !strings.HasPrefix(name, TypePrefix)
 }
 
 // MayHave reports whether an event belongs in an index. For a user-defined index it returns false only for events that
@@ -65,11 +67,11 @@ func MayHave(name, stream, eventType string) bool {
 		return false
 	}
 
-	if category, ok := strings.CutPrefix(name, categoryPrefix); ok {
+	if category, ok := strings.CutPrefix(name, CategoryPrefix); ok {
 		own, _, _ := strings.Cut(stream, "-")
 		return own == category
 	}
-	if indexed, ok := strings.CutPrefix(name, typePrefix); ok {
+	if indexed, ok := strings.CutPrefix(name, TypePrefix); ok {
 		return eventType == indexed
 	}
 	return true

@@ -32,3 +32,10 @@ func (n *Node) Accept(l net.Listener) (net.Conn, error) {
 		}
 	}
 }
+
+// Connection holds the addresses and statistics of a TCP client's connection.
+type Connection struct {
+	Remote, Local string
+	Received      int64 // bytes
+	Secure        bool  // the connection uses TLS
+}

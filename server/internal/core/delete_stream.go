@@ -3,7 +3,6 @@ package core
 import (
 	"fmt"
 	"strings"
-	"time"
 
 	"github.com/goeventstore/eventstore/messages"
 	"github.com/goeventstore/eventstore/server/internal/store"
@@ -36,12 +35,12 @@ func (w *writer) delete(r *Request) error {
 	var position int64
 	if r.Hard {
 		event.Type = TypeStreamDeleted
-		position, err = w.stage(stream, messages.DeletedNumber, &event, w.batchTime)
+		position, err = w.stage(stream, messages.DeletedNumber, &event)
 	} else {
 		event.Type = TypeMetadata
 		event.ContentType = 1
 		event.Data = fmt.Appendf(nil, softDeleteMetadata, w.node.Dialect.SoftDeleteNumber())
-		position, err = w.stage(metaPrefix+stream, d.info.head.Meta+1, &event, w.batchTime)
+		position, err = w.stage(metaPrefix+stream, d.info.head.Meta+1, &event)
 	}
 
 	r.Answer = completed(0, 0, position)
@@ -85,12 +84,12 @@ func (w *writer) undeletionFor(stream string, d *decision) (undeletion, error) {
 
 // undelete reopens a soft-deleted stream by staging new metadata that hides only the events from before the delete. It
 // does nothing if the current metadata is not a JSON object.
-func (w *writer) undelete(u undeletion, now time.Time) error {
+func (w *writer) undelete(u undeletion) error {
 	head, err := w.store.Head(u.stream, store.Staged)
 	if err != nil {
 		return err
 	}
-	old, err := w.staged().metadataEvent(u.stream, head.Meta)
+	old, err := w.staged().EventRecord(metaPrefix+u.stream, head.Meta)
 	if err != nil {
 		return err
 	}
@@ -101,6 +100,6 @@ func (w *writer) undelete(u undeletion, now time.Time) error {
 	}
 
 	event := messages.NewEvent{ID: w.newID(), Type: TypeMetadata, ContentType: 1, Data: data}
-	_, err = w.stage(metaPrefix+u.stream, head.Meta+1, &event, now)
+	_, err = w.stage(metaPrefix+u.stream, head.Meta+1, &event)
 	return err
 }

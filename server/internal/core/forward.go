@@ -59,7 +59,7 @@ func (w *writer) forward(request *Request) {
 		reply := leaderReply{seq, *answered}
 		r.world.Send(to, from.id, func() {
 			from.replies = append(from.replies, reply)
-			cluster.Notify(from.id)
+			cluster.Changed(from.id)
 		})
 	}}
 

@@ -84,7 +84,7 @@ func (w *writer) beginLarge(r *Request) {
 	}
 
 	w.beginBatch()
-	w.assignIDs(r)
+	w.assignIDs(r.Write.Events)
 	d, err := w.decide(w.rules(r), r.Write.Stream, r.Write.Expected, r.Write.Events)
 	switch {
 	case err != nil || w.fatal != nil || d.info.softDeleted:
@@ -114,7 +114,7 @@ func (w *writer) storeChunk() {
 	size := 0
 	for l.written < len(events) && len(w.chunkRecords) < chunkEvents && size < chunkBytes {
 		e := &events[l.written]
-		r := w.record(stream, l.first+int64(l.written), e, w.batchTime)
+		r := w.record(stream, l.first+int64(l.written), e)
 		r.Commit = l.end
 		r.Prepare = l.end
 		l.position = l.end

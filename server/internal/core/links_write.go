@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"fmt"
 	"strconv"
-	"time"
 
 	"github.com/goeventstore/eventstore/messages"
 	"github.com/goeventstore/eventstore/server/internal/store"
@@ -50,7 +49,7 @@ func (n *Node) WriteLinks(b *LinkBatch, to Requester) {
 
 func (w *writer) writeLinks(b *LinkBatch) error {
 	for i := range b.Links {
-		if err := w.writeLink(&b.Links[i], w.batchTime); err != nil {
+		if err := w.writeLink(&b.Links[i]); err != nil {
 			return err
 		}
 	}
@@ -59,7 +58,7 @@ func (w *writer) writeLinks(b *LinkBatch) error {
 
 // writeLink stages a projection's link at the end of its index stream. The link is dropped if that stream has been
 // hard-deleted.
-func (w *writer) writeLink(l *Link, now time.Time) error {
+func (w *writer) writeLink(l *Link) error {
 	info, err := w.staged().Info(l.Stream)
 	if err != nil || info.Deleted {
 		return err
@@ -76,18 +75,18 @@ func (w *writer) writeLink(l *Link, now time.Time) error {
 		if truncate {
 			e.Data = fmt.Appendf(nil, `{"$tb":%d,%s`, info.Last+1, indexMetadata[1:])
 		}
-		if _, err := w.stage(metaPrefix+l.Stream, info.head.Meta+1, &e, now); err != nil {
+		if _, err := w.stage(metaPrefix+l.Stream, info.head.Meta+1, &e); err != nil {
 			return err
 		}
 	}
 
 	e := messages.NewEvent{ID: w.newID(), Type: l.Type, Data: l.Data, Metadata: l.Metadata}
-	if _, err := w.stage(l.Stream, info.Last+1, &e, now); err != nil {
+	if _, err := w.stage(l.Stream, info.Last+1, &e); err != nil {
 		return err
 	}
 
 	if info.softDeleted && info.Last >= 0 && !truncate {
-		return w.undelete(undeletion{stream: l.Stream, from: info.Last + 1}, now)
+		return w.undelete(undeletion{stream: l.Stream, from: info.Last + 1})
 	}
 	return nil
 }

@@ -13,8 +13,8 @@ type Cluster interface {
 	// Lock locks the cluster and returns its current state, which is valid until Unlock.
 	Lock() *quorum.World
 	Unlock()
-	// Notify tells a node that something has changed. The caller has the lock.
-	Notify(node int)
+	// Changed tells a node that something has changed. The caller has the lock.
+	Changed(node int)
 	// Node returns the node with this ID, or nil if it is not running. The caller must hold the lock.
 	Node(id int) *Node
 }
@@ -49,6 +49,3 @@ func (m *Member) Stop() { m.stopped = true }
 
 // Published reports whether at least this many replicated log entries are readable on this node.
 func (m *Member) Published(entries int) bool { return m.published.Load() >= int64(entries) }
-
-// leadership returns the current term if this node is the leader, and 0 otherwise.
-func (m *Member) leadership() uint64 { return m.term.Load() }

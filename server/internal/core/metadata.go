@@ -1,6 +1,7 @@
 package core
 
 import (
+	"cmp"
 	"math"
 	"strconv"
 	"strings"
@@ -202,7 +203,7 @@ func (v View) metadata(stream string, number int64) (*Metadata, error) {
 		return m, nil
 	}
 
-	event, err := v.metadataEvent(stream, number)
+	event, err := v.EventRecord(metaPrefix+stream, number)
 	if err != nil {
 		return nil, err
 	}
@@ -213,11 +214,6 @@ func (v View) metadata(stream string, number int64) (*Metadata, error) {
 	return m, nil
 }
 
-// metadataEvent reads the event that holds the given version of a stream's metadata.
-func (v View) metadataEvent(stream string, number int64) (messages.EventRecord, error) {
-	return v.EventRecord(metaPrefix+stream, number)
-}
-
 // EventRecord reads and decodes one event of a stream. The event must exist.
 func (v View) EventRecord(stream string, number int64) (e messages.EventRecord, err error) {
 	var decodeErr error
@@ -225,10 +221,7 @@ func (v View) EventRecord(stream string, number int64) (e messages.EventRecord, 
 		decodeErr = e.Decode(r.Encoded, nil)
 		return false
 	})
-	if err != nil {
-		return e, err
-	}
-	return e, decodeErr
+	return e, cmp.Or(err, decodeErr)
 }
 
 // withTruncateBefore returns stream metadata with $tb ("truncate before") set to number, which is how a soft-deleted

@@ -117,7 +117,7 @@ func (n *Node) OnCommit(f func(streams []string)) {
 func (n *Node) InCluster() bool { return n.member != nil }
 
 // Leadership returns the current term if this cluster node is the leader, and 0 otherwise.
-func (n *Node) Leadership() uint64 { return n.member.leadership() }
+func (n *Node) Leadership() uint64 { return n.member.term.Load() }
 
 // Paused reports whether this node of a cluster is paused.
 func (n *Node) Paused() bool { return n.member != nil && n.member.gate.IsClosed() }

@@ -72,7 +72,7 @@ func (w *writer) stageFirst() error {
 	for i := range first {
 		e := &first[i]
 		e.Event.ID = w.newID()
-		if _, err := w.stage(e.Stream, e.Number, &e.Event, w.batchTime); err != nil {
+		if _, err := w.stage(e.Stream, e.Number, &e.Event); err != nil {
 			return err
 		}
 	}

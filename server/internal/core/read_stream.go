@@ -1,6 +1,7 @@
 package core
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"math"
@@ -282,10 +283,7 @@ func (e *pageReader) read(m *messages.StreamRead, info *StreamInfo, first, last 
 	} else {
 		err = from.Events(m.Stream, first, last, e.At, add)
 	}
-	if err != nil {
-		return err
-	}
-	return e.err
+	return cmp.Or(err, e.err)
 }
 
 // add adds an event without resolving links.

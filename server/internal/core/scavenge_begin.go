@@ -18,21 +18,18 @@ func (n *Node) BeginScavenge(by *access.User) (id string, started bool, err erro
 	r.Command = messages.ScavengeDatabase
 	r.User = by
 	r.replyAtStart = true
+	r.local = true
 
-	replies := make(chan *pb.ScavengeDatabaseResponse, 1) // so that the writer does not block
-	n.submitLocal(r, func(c *Outcome) {
-		reply, _ := c.Scavenged.(*pb.ScavengeDatabaseResponse)
-		replies <- reply
-	})
-	select {
-	case reply := <-replies:
-		if reply.GetScavengeId() == "" {
-			return "", false, errNoScavenge
-		}
-		return reply.GetScavengeId(), reply.GetResult() == pb.ScavengeDatabaseResponse_Started, nil
-	case <-n.RepliesStopped():
-		return "", false, errWriterStopped
+	c, err := n.submitAndWait(r)
+	if err != nil {
+		return "", false, err
 	}
+
+	reply, _ := c.Scavenged.(*pb.ScavengeDatabaseResponse)
+	if reply.GetScavengeId() == "" {
+		return "", false, errNoScavenge
+	}
+	return reply.GetScavengeId(), reply.GetResult() == pb.ScavengeDatabaseResponse_Started, nil
 }
 
 // Scavenging returns the id of the scavenge that is in progress, or "".

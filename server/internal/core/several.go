@@ -4,8 +4,6 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/google/uuid"
-
 	"github.com/goeventstore/eventstore/internal/protocol/dotnet"
 	"github.com/goeventstore/eventstore/messages"
 )
@@ -35,9 +33,6 @@ type Part struct {
 	State int64
 }
 
-// MaxEventSize is the largest EventSize in a Several.
-const MaxEventSize = maxEventSize
-
 // EventSize returns the size of an event as a real server counts it.
 func EventSize(e *messages.NewEvent) int {
 	return len(e.Data) + len(e.Metadata) + 2*dotnet.UTF16Length(e.Type)
@@ -51,15 +46,8 @@ func (n *Node) AppendSeveral(s *Several) (Outcome, error) {
 	r.Command = messages.WriteEvents
 	r.GRPC = true
 	r.several = s
-
-	outcome := make(chan Outcome, 1) // so that the writer does not block
-	n.submitLocal(r, func(c *Outcome) { outcome <- *c })
-	select {
-	case c := <-outcome:
-		return c, nil
-	case <-n.RepliesStopped():
-		return Outcome{}, errWriterStopped
-	}
+	r.local = true
+	return n.submitAndWait(r)
 }
 
 // concerns reports whether s writes to or checks any of the given streams, or their metadata. s may be nil.
@@ -99,11 +87,7 @@ func (w *writer) appendSeveral(r *Request) error {
 
 // decidePart validates one stream's part of a multi-stream append, after assigning any missing event IDs.
 func (w *writer) decidePart(p *Part) (decision, error) {
-	for i := range p.Events {
-		if e := &p.Events[i]; e.ID == (uuid.UUID{}) {
-			e.ID = w.newID()
-		}
-	}
+	w.assignIDs(p.Events)
 
 	expected := p.Expected
 	if expected == ExpectSoftDeleted || expected == ExpectHardDeleted {
@@ -186,13 +170,13 @@ func (w *writer) stageSeveral(r *Request, decisions []decision) (err error) {
 		p := &parts[i]
 		next := p.State - decisions[i].info.Last
 		p.State++
-		if position, err = w.stage(p.Stream, p.State, &p.Events[next], w.batchTime); err != nil {
+		if position, err = w.stage(p.Stream, p.State, &p.Events[next]); err != nil {
 			return err
 		}
 	}
 
 	for _, u := range undeletions {
-		if err := w.undelete(u, w.batchTime); err != nil {
+		if err := w.undelete(u); err != nil {
 			return err
 		}
 	}

@@ -17,7 +17,8 @@ func (n *Node) Write(m *messages.Append) (messages.AppendCompleted, error) {
 	r := n.NewRequest()
 	r.Command = messages.WriteEvents
 	r.Write = *m
-	return n.submitAndWait(r)
+	c, err := n.submitAndWait(r)
+	return c.Answer, err
 }
 
 // WriteEvent is Write for one event.
@@ -33,7 +34,8 @@ func (n *Node) DeleteStream(stream string, expected int64, hard bool) (messages.
 	r.Hard = hard
 	r.Write.Stream = stream
 	r.Write.Expected = expected
-	return n.submitAndWait(r)
+	c, err := n.submitAndWait(r)
+	return c.Answer, err
 }
 
 // WriteAsync is WriteEvent without waiting. The writer calls done, which must not block.
@@ -63,17 +65,17 @@ func (n *Node) submitLocal(r *Request, done func(*Outcome)) {
 	n.Submit(r)
 }
 
-// submitAndWait submits a request and returns the reply.
-func (n *Node) submitAndWait(r *Request) (messages.AppendCompleted, error) {
-	answer := make(chan messages.AppendCompleted, 1) // so that the writer does not block
-	r.Requester = &callback{func(c *Outcome) { answer <- c.Answer }}
+// submitAndWait submits a request and returns its outcome.
+func (n *Node) submitAndWait(r *Request) (Outcome, error) {
+	outcome := make(chan Outcome, 1) // so that the writer does not block
+	r.Requester = &callback{func(c *Outcome) { outcome <- *c }}
 	n.Submit(r)
 
 	select {
-	case a := <-answer:
-		return a, nil
+	case c := <-outcome:
+		return c, nil
 	case <-n.RepliesStopped():
-		return messages.AppendCompleted{}, errWriterStopped
+		return Outcome{}, errWriterStopped
 	}
 }
 
@@ -88,9 +90,9 @@ func (n *Node) RepliesStopped() <-chan struct{} {
 }
 
 // assignIDs generates an ID for each event that lacks one. Only events that the server itself creates can lack an ID.
-func (w *writer) assignIDs(r *Request) {
-	for i := range r.Write.Events {
-		if e := &r.Write.Events[i]; e.ID == (uuid.UUID{}) {
+func (w *writer) assignIDs(events []messages.NewEvent) {
+	for i := range events {
+		if e := &events[i]; e.ID == (uuid.UUID{}) {
 			e.ID = w.newID()
 		}
 	}

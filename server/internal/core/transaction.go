@@ -31,11 +31,10 @@ func (w *writer) writeTransaction(r *Request) error {
 		return nil // before 20.6, a write to an unknown transaction succeeds and its events are discarded
 	}
 
-	now := w.batchTime
 	for i := range r.Write.Events {
 		e := &r.Write.Events[i]
 		if !t.commitAttempted {
-			w.transactions.addEvent(t, w.record(t.stream, int64(len(t.events)), e, now))
+			w.transactions.addEvent(t, w.record(t.stream, int64(len(t.events)), e))
 		}
 		if _, err := w.stagePlaceholder(store.Pending, recordSize(t.stream, e)); err != nil {
 			return err
@@ -91,7 +90,6 @@ func (w *writer) commitTransaction(r *Request) error {
 // appendTransaction stages the events of a validated transaction. Each event keeps the prepare position at which it was
 // written, and all of them share the position of the commit record.
 func (w *writer) appendTransaction(r *Request, t *transaction, d *decision, records []store.Record) error {
-	now := w.batchTime
 	undeletion, err := w.undeletionFor(t.stream, d)
 	if err != nil {
 		return err
@@ -116,7 +114,7 @@ func (w *writer) appendTransaction(r *Request, t *transaction, d *decision, reco
 	w.transactions.committed(t, first, last)
 	r.Answer = completed(first, last, commit)
 	if undeletion.stream != "" {
-		return w.undelete(undeletion, now)
+		return w.undelete(undeletion)
 	}
 	return nil
 }

@@ -21,7 +21,7 @@ const (
 // These limits cap the size of one event: its data, its metadata, and two bytes for each character of its type.
 const (
 	maxRecordSize = 16 << 20
-	maxEventSize  = maxRecordSize - 10_000
+	MaxEventSize  = maxRecordSize - 10_000
 )
 
 // Error messages of failed writes.
@@ -61,9 +61,9 @@ func (d *Rules) fits(e *messages.NewEvent) bool {
 	if d.Generation >= Generation20 && d.Generation <= Generation2310 {
 		// EventStoreDB 20.6 to 23.10 validates only the size of the event's data. Check the total size as well, because
 		// those versions fail later, when they try to store an event that does not fit in a log record.
-		return len(e.Data) <= maxEventSize && size <= maxRecordSize
+		return len(e.Data) <= MaxEventSize && size <= maxRecordSize
 	}
-	return size <= maxEventSize
+	return size <= MaxEventSize
 }
 
 // checkResult is the outcome of checking a write's expected version and event IDs against the log.
@@ -291,7 +291,6 @@ func (w *writer) applyDecision(r *Request, d *decision) (err error) {
 // reopens it.
 func (w *writer) appendEvents(r *Request, d *decision) error {
 	m := &r.Write
-	now := w.batchTime
 	undeletion, err := w.undeletionFor(m.Stream, d)
 	if err != nil {
 		return err
@@ -306,13 +305,13 @@ func (w *writer) appendEvents(r *Request, d *decision) error {
 	for i := range m.Events {
 		if err == nil {
 			w.skipIDs = i >= maxCachedIDs
-			position, err = w.stage(m.Stream, first+int64(i), &m.Events[i], now)
+			position, err = w.stage(m.Stream, first+int64(i), &m.Events[i])
 		}
 	}
 	w.skipIDs = false
 
 	if err == nil && undeletion.stream != "" {
-		err = w.undelete(undeletion, now)
+		err = w.undelete(undeletion)
 	}
 	r.Answer = completed(first, last, position)
 	return err

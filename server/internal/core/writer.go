@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/google/uuid"
+	"google.golang.org/protobuf/encoding/protowire"
 
 	"github.com/goeventstore/eventstore/internal/protocol/access"
 	"github.com/goeventstore/eventstore/messages"
@@ -20,7 +21,6 @@ type writer struct {
 	node  *Node
 	store store.Store
 	ids   *store.IDs
-	now   func() time.Time
 	newID func() uuid.UUID
 
 	end             int64 // log position for the next record
@@ -88,7 +88,6 @@ func newWriter(s *Node, newID func() uuid.UUID) *writer {
 		node:     s,
 		store:    s.Store,
 		ids:      store.NewIDs(store.IDsLimit),
-		now:      s.Now,
 		newID:    newID,
 		end:      s.Store.Tip().End,
 		wake:     make(chan struct{}, 1),
@@ -117,8 +116,11 @@ func (n *Node) Release(r *Request) { n.writer.release(r) }
 
 // Submit queues requests for the writer. The queue is unbounded, so each session must limit its own requests.
 func (n *Node) Submit(requests ...*Request) {
-	n.writer.enqueue(requests...)
-	Signal(n.writer.wake)
+	w := n.writer
+	w.mu.Lock()
+	w.waiting = append(w.waiting, requests...)
+	w.mu.Unlock()
+	Signal(w.wake)
 }
 
 // release resets a request and returns it to the pool, keeping its buffers unless they are large.
@@ -131,13 +133,6 @@ func (w *writer) release(r *Request) {
 
 	*r = kept
 	w.pool.Put(r)
-}
-
-// enqueue adds requests to the writer's queue without waking the writer.
-func (w *writer) enqueue(requests ...*Request) {
-	w.mu.Lock()
-	w.waiting = append(w.waiting, requests...)
-	w.mu.Unlock()
 }
 
 // close tells the writer goroutine to exit. No more requests may be submitted.
@@ -263,7 +258,7 @@ func (w *writer) stageAll(batch []*Request) error {
 	}
 
 	for _, r := range batch {
-		w.assignIDs(r)
+		w.assignIDs(r.Write.Events)
 		if err := w.serve(r); err != nil {
 			return err
 		}
@@ -274,7 +269,7 @@ func (w *writer) stageAll(batch []*Request) error {
 // beginBatch resets the per-batch state, and records what a rollback needs to restore.
 func (w *writer) beginBatch() {
 	w.streams = w.streams[:0]
-	w.batchTime = w.now()
+	w.batchTime = w.node.Now()
 	w.idsMark = w.ids.Savepoint()
 }
 
@@ -330,9 +325,9 @@ func (w *writer) staged() View {
 }
 
 // stage adds an event to the current uncommitted batch and returns its log position.
-func (w *writer) stage(stream string, number int64, e *messages.NewEvent, now time.Time) (int64, error) {
+func (w *writer) stage(stream string, number int64, e *messages.NewEvent) (int64, error) {
 	position := w.end
-	w.staging[0] = w.record(stream, number, e, now)
+	w.staging[0] = w.record(stream, number, e)
 	return position, w.stageRecords(recordSize(stream, e), w.staging[:])
 }
 
@@ -376,12 +371,12 @@ func (w *writer) stagePlaceholder(kind store.Kind, size int64) (int64, error) {
 }
 
 // record encodes a new event as a log record, positioned at the current end of the log.
-func (w *writer) record(stream string, number int64, e *messages.NewEvent, now time.Time) store.Record {
+func (w *writer) record(stream string, number int64, e *messages.NewEvent) store.Record {
 	contentType := int32(0)
 	if e.ContentType == 1 {
 		contentType = 1
 	}
-	ticks := messages.Ticks(now)
+	ticks := messages.Ticks(w.batchTime)
 
 	// As in EventStoreDB, the metadata gets the content type of the data, and missing metadata reads back as empty.
 	event := messages.EventRecord{
@@ -394,7 +389,7 @@ func (w *writer) record(stream string, number int64, e *messages.NewEvent, now t
 		Data:         e.Data,
 		Metadata:     e.Metadata,
 		Created:      ticks,
-		CreatedEpoch: now.UnixMilli(),
+		CreatedEpoch: w.batchTime.UnixMilli(),
 	}
 	return store.Record{
 		Stream:  stream,
@@ -412,7 +407,7 @@ func (w *writer) record(stream string, number int64, e *messages.NewEvent, now t
 // way. The formula was measured on a real server.
 func recordSize(stream string, e *messages.NewEvent) int64 {
 	const fixed = 88
-	return int64(fixed + prefixedSize(len(stream)) + prefixedSize(len(e.Type)) + len(e.Data) + len(e.Metadata))
+	return int64(fixed + protowire.SizeBytes(len(stream)) + protowire.SizeBytes(len(e.Type)) + len(e.Data) + len(e.Metadata))
 }
 
 // commitSize is the size of the record that commits a transaction.
@@ -423,15 +418,6 @@ func prepareEnd(r *store.Record) (int64, error) {
 	var e messages.EventRecord
 	err := e.Decode(r.Encoded, nil)
 	return r.Prepare + recordSize(r.Stream, &messages.NewEvent{Type: e.Type, Data: e.Data, Metadata: e.Metadata}), err
-}
-
-// prefixedSize returns the encoded size of an n-byte string, including its varint length prefix.
-func prefixedSize(n int) int {
-	size := n + 1
-	for ; n >= 0x80; n >>= 7 {
-		size++
-	}
-	return size
 }
 
 // arena carves the buffers for encoded events out of large blocks, to avoid one allocation per event.

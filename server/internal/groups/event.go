@@ -72,6 +72,12 @@ type Message struct {
 // Reason returns why the message is parked.
 func (m *Message) Reason() string { return m.reason }
 
+// Taken is a message that has left its group for a client, with the number of its earlier deliveries.
+type Taken struct {
+	Event
+	Retries int
+}
+
 // table keeps track of delivered messages, so that the group can match acks, detect timeouts and compute its
 // checkpoint.
 type table struct {

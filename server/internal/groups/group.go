@@ -261,7 +261,7 @@ func (g *Group) Full() bool {
 
 // Connect adds a consumer. It returns false if a consumer with the same ID is already connected.
 func (g *Group) Connect(c *Consumer) bool {
-	if g.consumer(c.ID) != nil {
+	if slices.ContainsFunc(g.consumers, func(other *Consumer) bool { return other.ID == c.ID }) {
 		return false
 	}
 
@@ -274,15 +274,6 @@ func (g *Group) Connect(c *Consumer) bool {
 
 	g.push()
 	return true
-}
-
-func (g *Group) consumer(id ID) *Consumer {
-	for _, c := range g.consumers {
-		if c.ID == id {
-			return c
-		}
-	}
-	return nil
 }
 
 // Unsubscribe removes a consumer at its own request. Its messages are redelivered to other consumers.

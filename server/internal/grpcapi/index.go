@@ -4,11 +4,10 @@ import (
 	"cmp"
 	"math"
 	"slices"
-	"strings"
 
+	"github.com/goeventstore/eventstore/internal/protocol/index"
 	"github.com/goeventstore/eventstore/internal/protocol/rpc"
 	"github.com/goeventstore/eventstore/internal/protocol/rpc/rpcpb"
-	"github.com/goeventstore/eventstore/server/internal/indexes"
 	"github.com/goeventstore/eventstore/server/internal/store"
 )
 
@@ -34,8 +33,7 @@ func (s *Server) HoldIndexes() (release func()) {
 // stream prefix in its filter.
 func (r *readCall) namesIndex() bool {
 	streams := r.options.GetFilter().GetStreams()
-	isIndex := func(prefix string) bool { return strings.HasPrefix(prefix, indexes.Prefix) }
-	return r.kurrent() && streams.GetRegexp() == "" && slices.ContainsFunc(streams.GetPrefixes(), isIndex)
+	return r.kurrent() && streams.GetRegexp() == "" && slices.ContainsFunc(streams.GetPrefixes(), index.IsName)
 }
 
 // serveIndex serves a read of, or a subscription to, a secondary index. Any node may answer, not just the leader. The
@@ -48,7 +46,7 @@ func (r *readCall) serveIndex() error {
 		return errIndexNotAlone
 	case uint64(from.Commit) < uint64(from.Prepare), from.Commit < -1, from.Prepare < -1:
 		return invalidRequest("The position %v is not valid.", from)
-	case r.Node.Dialect.NoIndexes || !indexes.Exists(name):
+	case r.Node.Dialect.NoIndexes || index.IsUserDefined(name): // this server has only the built-in indexes
 		return rpc.NewStatus(rpc.NotFound, "Index '"+name+"' not found.", exception, "index-not-found", "index-name", name)
 	case r.options.GetSubscribe() != nil:
 		return r.subscribe(&indexCursor{readCall: r, name: name})

@@ -14,7 +14,7 @@ func (s *Server) operationMethods() []method {
 		return unary(func(c *call, _ *rpcpb.Empty) (*rpcpb.Empty, error) { return &rpcpb.Empty{}, do(c) })
 	}
 
-	singleNode := !s.Host.InCluster()
+	singleNode := !s.Node.InCluster()
 	return []method{
 		newMethod("StartScavenge", singleNode, unary((*call).startScavenge)),
 		newMethod("StopScavenge", false, unary((*call).stopScavenge)),
@@ -45,7 +45,7 @@ func (c *call) startScavenge(m *rpcpb.ScavengeRequest) (*rpcpb.ScavengeReply, er
 	switch {
 	case m.GetOptions() == nil:
 		return nil, errOptionsMissing
-	case c.Host.InCluster():
+	case c.Node.InCluster():
 		return nil, rpc.NewStatus(rpc.Unimplemented, "An embedded cluster does not support scavenging.")
 	}
 

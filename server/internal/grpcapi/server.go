@@ -50,8 +50,6 @@ type Host interface {
 	// ShutDown makes the server reject new requests. Calling rest ends all subscriptions, and closes the server a
 	// moment later.
 	ShutDown() (rest func())
-	// InCluster reports whether the server is a node of a cluster.
-	InCluster() bool
 	// Members returns the nodes in the gossip of this node.
 	Members() []Member
 	// SetPriority sets the priority of this node in elections. A single node has none.

@@ -1,7 +1,6 @@
 package httpapi
 
 import (
-	"context"
 	"io"
 	"log/slog"
 	"net/http"
@@ -50,12 +49,4 @@ func (w *deadlineWriter) Write(b []byte) (int, error) {
 	// The error can be ignored: if the connection is lost, the write fails too.
 	_ = w.deadline.SetWriteDeadline(time.Now().Add(writeTimeout))
 	return w.to.Write(b)
-}
-
-// BackupHost is the part of Host that gives access to the database file.
-type BackupHost interface {
-	// OnDisk reports whether the database is stored in a file.
-	OnDisk() bool
-	// Backup copies the database file. It passes the file's size to the callback, which returns the destination.
-	Backup(ctx context.Context, to func(size int64) io.Writer) error
 }

@@ -20,7 +20,7 @@ type KnownMember struct {
 func (h *Server) Members() []KnownMember { return h.api.members() }
 
 func (a *api) members() []KnownMember {
-	known := a.host.Members()
+	known := a.host.KnownMembers()
 	if known == nil {
 		v := a.node.View()
 		own := quorum.Member{
@@ -76,19 +76,39 @@ func newClusterMember(d *core.Rules, known *KnownMember) member {
 		identity.Secure.Port = 0
 	}
 
-	m := newGossipMember(d, &identity, d.StateName(known.State))
-	m.InstanceID = known.Instance
-	m.TimeStamp = known.Time.UTC().Format(timeFormat)
-	m.IsAlive = known.Alive
-	m.LastCommitPosition = known.Commit
-	m.WriterCheckpoint = known.Writer
-	m.ChaserCheckpoint = known.Writer
-	m.EpochPosition = known.Epoch.Position
-	m.EpochNumber = known.Epoch.Number
-	m.EpochID = known.Epoch.ID
-	m.NodePriority = known.Priority
-	if m.IsReadOnlyReplica != nil {
-		*m.IsReadOnlyReplica = known.ReadOnly
+	n := identity.Advertised()
+	m := member{
+		InstanceID:            known.Instance,
+		TimeStamp:             known.Time.UTC().Format(timeFormat),
+		State:                 d.StateName(known.State),
+		IsAlive:               known.Alive,
+		InternalTCPIP:         n.TCP.IP,
+		InternalTCPPort:       n.TCP.Port,
+		InternalSecureTCPPort: n.Secure.Port,
+		ExternalTCPIP:         n.TCP.IP,
+		ExternalTCPPort:       n.TCP.Port,
+		ExternalSecureTCPPort: n.Secure.Port,
+		LastCommitPosition:    known.Commit,
+		WriterCheckpoint:      known.Writer,
+		ChaserCheckpoint:      known.Writer,
+		EpochPosition:         known.Epoch.Position,
+		EpochNumber:           known.Epoch.Number,
+		EpochID:               known.Epoch.ID,
+		NodePriority:          known.Priority,
+	}
+
+	if d.LeaderNames {
+		m.httpEndPoint = &httpEndPoint{IP: n.HTTP.IP, Port: n.HTTP.Port}
+		m.IsReadOnlyReplica = new(known.ReadOnly)
+		if d.Kurrent {
+			m.InternalIP = n.HTTP.IP
+			m.InternalPort = n.HTTP.Port
+		}
+	} else {
+		m.httpPorts = &httpPorts{n.HTTP.IP, n.HTTP.Port, n.HTTP.IP, n.HTTP.Port}
+	}
+	if d.Generation >= core.Generation2310 {
+		m.Version = d.Version()
 	}
 	return m
 }

@@ -7,14 +7,6 @@ import (
 	"github.com/goeventstore/eventstore/server/internal/core"
 )
 
-// ElectionHost lets an operator influence the elections of a cluster. On a single node its methods do nothing.
-type ElectionHost interface {
-	// SetPriority sets the priority of this node.
-	SetPriority(priority int)
-	// Resign makes this node resign if it is the leader. It does not wait for the election.
-	Resign()
-}
-
 // electionRoutes returns the routes that set a node's priority and make a leader resign. They exist from 20.6 on.
 func (a *api) electionRoutes() []route {
 	if !a.since(core.Generation20) {

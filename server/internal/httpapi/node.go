@@ -270,35 +270,6 @@ type gossipDocument struct {
 	Port    int      `json:"serverPort"`
 }
 
-// newGossipMember starts a node's gossip entry with its state, addresses and version. The caller fills in the rest.
-func newGossipMember(d *core.Rules, identity *Identity, state string) member {
-	n := identity.Advertised()
-	m := member{
-		State:                 state,
-		InternalTCPIP:         n.TCP.IP,
-		InternalTCPPort:       n.TCP.Port,
-		ExternalTCPIP:         n.TCP.IP,
-		ExternalTCPPort:       n.TCP.Port,
-		InternalSecureTCPPort: n.Secure.Port,
-		ExternalSecureTCPPort: n.Secure.Port,
-	}
-
-	if d.LeaderNames {
-		m.httpEndPoint = &httpEndPoint{IP: n.HTTP.IP, Port: n.HTTP.Port}
-		m.IsReadOnlyReplica = new(bool)
-		if d.Kurrent {
-			m.InternalIP = n.HTTP.IP
-			m.InternalPort = n.HTTP.Port
-		}
-	} else {
-		m.httpPorts = &httpPorts{n.HTTP.IP, n.HTTP.Port, n.HTTP.IP, n.HTTP.Port}
-	}
-	if d.Generation >= core.Generation2310 {
-		m.Version = d.Version()
-	}
-	return m
-}
-
 // timeFormat matches how .NET formats a UTC time: up to 7 fractional digits, without trailing zeros.
 const timeFormat = "2006-01-02T15:04:05.9999999Z07:00"
 

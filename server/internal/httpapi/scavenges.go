@@ -74,16 +74,14 @@ func (c *call) startScavengeWithID() response {
 // currentScavenge replies with the ID of the running scavenge, if any. For compatibility, the reply also has the URL at
 // which EventStoreDB would let a client stop the scavenge.
 func (c *call) currentScavenge() response {
-	id, link := c.node.Scavenging(), ""
-	if id != "" {
-		link = "/admin/scavenge/" + id
-	}
-
 	values := struct {
 		ID   any `json:"scavengeId,omitempty"`
 		Link any `json:"scavengeLink,omitempty"`
 	}{c.null, c.null}
+
+	id, link := c.node.Scavenging(), ""
 	if id != "" {
+		link = "/admin/scavenge/" + id
 		values.ID = id
 		values.Link = link
 	}

@@ -1,6 +1,7 @@
 package httpapi
 
 import (
+	"context"
 	"errors"
 	"io"
 	"log/slog"
@@ -58,10 +59,8 @@ type Config struct {
 	Log         *slog.Logger
 }
 
-// Host gives the HTTP API access to the rest of the server: its TCP connections and its cluster.
+// Host gives the HTTP API access to the rest of the server: its TCP connections, its cluster and its database file.
 type Host interface {
-	BackupHost
-	ElectionHost
 	// State returns the role of the node.
 	State() quorum.State
 	// Serves reports whether the node is the leader or knows which node is.
@@ -70,21 +69,22 @@ type Host interface {
 	// the leader is not running.
 	LeaderGroups() *groupservice.Service
 	// Connections returns the open connections of TCP clients.
-	Connections() []Connection
+	Connections() []core.Connection
 	// ShutDown makes the server reject new requests. The caller sends its reply and then calls rest, which stops the
 	// server.
 	ShutDown() (rest func())
-	// Members returns this node's view of the cluster members, or nil on a standalone server.
-	Members() []KnownMember
+	// KnownMembers returns this node's view of the cluster members, or nil on a standalone server.
+	KnownMembers() []KnownMember
 	// RewriteGossip lets tests alter a node's gossip. It returns the document to send instead of the given document.
 	RewriteGossip(document []byte) []byte
-}
-
-// Connection has the statistics of a TCP connection.
-type Connection struct {
-	Remote, Local string
-	Received      int64 // bytes
-	Secure        bool  // the connection uses TLS
+	// SetPriority sets the priority of this node in elections. A single node has none.
+	SetPriority(priority int)
+	// Resign makes this node resign if it is the leader of a cluster. It does not wait for the election.
+	Resign()
+	// OnDisk reports whether the database is stored in a file.
+	OnDisk() bool
+	// Backup copies the database file. It passes the file's size to the callback, which returns the destination.
+	Backup(ctx context.Context, to func(size int64) io.Writer) error
 }
 
 // These limits keep a slow or misbehaving client from tying up the server.

@@ -3,7 +3,6 @@ package httpapi
 import (
 	"encoding/json"
 	"net/http"
-	"strings"
 
 	"github.com/goeventstore/eventstore/internal/protocol/dotnet"
 	"github.com/goeventstore/eventstore/server/internal/core"
@@ -174,7 +173,7 @@ func (c *call) decodeBody(v any) *response {
 		return rejection
 	}
 
-	isObject := strings.HasPrefix(strings.TrimLeft(string(b), " \t\r\n"), "{")
+	isObject := firstNonSpace(b) == '{'
 	if isObject && json.Unmarshal(b, v) == nil {
 		return nil
 	}

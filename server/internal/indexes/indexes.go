@@ -11,22 +11,9 @@ import (
 	"strings"
 	"sync"
 
+	"github.com/goeventstore/eventstore/internal/protocol/index"
 	"github.com/goeventstore/eventstore/server/internal/store"
 )
-
-// Prefix marks a name as an index name, whether or not that index exists.
-const Prefix = "$idx-"
-
-const (
-	allName        = Prefix + "all"
-	categoryPrefix = Prefix + "ce-"
-	typePrefix     = Prefix + "et-"
-)
-
-// Exists reports whether name is a valid index. Every category and event type has an index, even if it has no events.
-func Exists(name string) bool {
-	return name == allName || strings.HasPrefix(name, categoryPrefix) || strings.HasPrefix(name, typePrefix)
-}
 
 // Set holds all secondary indexes of one log. Its methods are safe for concurrent use.
 type Set struct {
@@ -61,7 +48,7 @@ func (s *Set) Hold() (release func()) { return s.holds.Add(s.log) }
 // Last returns the commit position of the last event in any index, or -1 if the indexes are empty.
 func (s *Set) Last(ctx context.Context) (commit int64, err error) {
 	commit = -1
-	err = s.withIndex(ctx, allName, func(l *list) {
+	err = s.withIndex(ctx, index.All, func(l *list) {
 		if n := len(l.positions); n > 0 {
 			commit = l.positions[n-1].Commit
 		}
@@ -160,7 +147,7 @@ func (s *Set) extend(at int64) (done bool, err error) {
 			return false
 		}
 
-		if r.Kind == store.Event && !strings.HasPrefix(r.Stream, "$") && !strings.HasPrefix(r.Type, "$") {
+		if r.Kind == store.Event && !index.IsLeftOut(r.Stream, r.Type) {
 			category, _, _ := strings.Cut(r.Stream, "-")
 			s.all.add(r.Position())
 			listOf(s.categories, category).add(r.Position())
@@ -187,11 +174,11 @@ func listOf(lists map[string]*list, key string) *list {
 // find returns the list for the named index. The list is empty if the index is unknown or has no events.
 func (s *Set) find(name string) *list {
 	var l *list
-	if category, ok := strings.CutPrefix(name, categoryPrefix); ok {
+	if category, ok := strings.CutPrefix(name, index.CategoryPrefix); ok {
 		l = s.categories[category]
-	} else if eventType, ok := strings.CutPrefix(name, typePrefix); ok {
+	} else if eventType, ok := strings.CutPrefix(name, index.TypePrefix); ok {
 		l = s.types[eventType]
-	} else if name == allName {
+	} else if name == index.All {
 		l = &s.all
 	}
 	if l == nil {

@@ -1,6 +1,7 @@
 package projections
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"log/slog"
@@ -177,11 +178,8 @@ func (p *Projector) step() (more bool, err error) {
 		p.next = r.Position().Next()
 		return indexErr == nil
 	})
-	if err != nil {
+	if err := cmp.Or(err, indexErr); err != nil {
 		return more, err
-	}
-	if indexErr != nil {
-		return more, indexErr
 	}
 
 	if len(p.batch.Links) > 0 {

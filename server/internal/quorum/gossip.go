@@ -1,5 +1,7 @@
 package quorum
 
+import "slices"
+
 // tick runs one gossip round and schedules the next. The node exchanges views with one peer, chosen round-robin.
 func (n *node) tick() {
 	n.rounds++
@@ -26,7 +28,7 @@ func (n *node) tick() {
 // sendGossip sends this node's view of the cluster to a peer. If answer is true, the peer sends its own view back.
 func (n *node) sendGossip(to *node, answer bool) {
 	n.view[n.id] = n.self()
-	view := append([]Member(nil), n.view...)
+	view := slices.Clone(n.view)
 	if n.rounds <= 1 {
 		view[n.id].State = Initializing
 	}
@@ -101,12 +103,7 @@ func (n *node) inviteReplica(m Member) {
 
 // seesLeader reports whether, according to gossip, another node is alive and is the leader.
 func (n *node) seesLeader() bool {
-	for _, m := range n.view {
-		if m.Alive && m.State == Master && m.Node != n.id {
-			return true
-		}
-	}
-	return false
+	return slices.ContainsFunc(n.view, func(m Member) bool { return m.Alive && m.State == Master && m.Node != n.id })
 }
 
 // considerElection schedules an election if the node has no live leader but can see a majority.

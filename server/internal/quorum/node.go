@@ -1,6 +1,7 @@
 package quorum
 
 import (
+	"slices"
 	"time"
 
 	"github.com/google/uuid"
@@ -175,7 +176,7 @@ func (w *World) Applied(id, entries int) { w.nodes[id].applied = entries }
 func (w *World) View(id int) []Member {
 	n := w.nodes[id]
 	n.view[id] = n.self()
-	return append([]Member(nil), n.view...)
+	return slices.Clone(n.view)
 }
 
 // Up reports whether a node is running. A paused node counts as running.

@@ -1,6 +1,7 @@
 package quorum
 
 import (
+	"cmp"
 	"container/heap"
 	"math/rand/v2"
 	"time"
@@ -149,10 +150,7 @@ type eventHeap []event
 
 func (h eventHeap) Len() int { return len(h) }
 func (h eventHeap) Less(i, k int) bool {
-	if h[i].at.Equal(h[k].at) {
-		return h[i].order < h[k].order
-	}
-	return h[i].at.Before(h[k].at)
+	return cmp.Or(h[i].at.Compare(h[k].at), cmp.Compare(h[i].order, h[k].order)) < 0
 }
 func (h eventHeap) Swap(i, k int) { h[i], h[k] = h[k], h[i] }
 func (h *eventHeap) Push(x any)   { *h = append(*h, x.(event)) }

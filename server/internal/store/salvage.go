@@ -2,6 +2,7 @@ package store
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/binary"
 	"errors"
@@ -157,10 +158,7 @@ func (s *salvage) findDamage() error {
 	// The scan may find several versions of a block. Keep the shortest, because only a scavenge rewrites a block, and
 	// it makes the block shorter.
 	slices.SortFunc(s.recovered, func(a, b element) int {
-		if c := bytes.Compare(a.key, b.key); c != 0 {
-			return c
-		}
-		return len(a.value) - len(b.value)
+		return cmp.Or(bytes.Compare(a.key, b.key), cmp.Compare(len(a.value), len(b.value)))
 	})
 	s.recovered = slices.CompactFunc(s.recovered, func(a, b element) bool { return bytes.Equal(a.key, b.key) })
 	return nil

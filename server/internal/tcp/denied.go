@@ -1,6 +1,8 @@
 package tcp
 
 import (
+	"cmp"
+
 	"google.golang.org/protobuf/encoding/protowire"
 
 	"github.com/goeventstore/eventstore/internal/protocol/access"
@@ -42,10 +44,7 @@ func (c *session) denied(f *messages.Frame, u *access.User) bool {
 		return false
 	}
 
-	if stream == "" {
-		stream = access.AllStreams
-	}
-	return !c.server.node.Access.Allowed(u, stream, right)
+	return !c.server.node.Access.Allowed(u, cmp.Or(stream, access.AllStreams), right)
 }
 
 // textField returns the string field with the given number from a protobuf message, or "" if it is missing.

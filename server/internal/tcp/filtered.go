@@ -76,10 +76,8 @@ func (c *session) subscribeFiltered(f *messages.Frame, u *access.User) error {
 		c.badRequest(f, "")
 		return nil
 	}
-	if m.EventStreamId == nil {
-		if err := c.missingStream(f); err != nil {
-			return err
-		}
+	if err := c.checkStreamField(f, m.EventStreamId); err != nil {
+		return err
 	}
 
 	return c.subscribeTo(f, u, &subscription{
@@ -95,10 +93,7 @@ func (sub *subscription) appendFailure(b []byte, cause error) ([]byte, error) {
 	sub.cancel()
 
 	// We send BadRequest because SubscriptionDropped cannot carry a message and would make the client resubscribe.
-	start := len(b)
-	b = messages.AppendFrameStart(b, messages.BadRequest, sub.id, nil)
-	b = append(b, cause.Error()...)
-	return messages.EndFrame(b, start)
+	return messages.AppendFrame(b, sub.id, nil, messages.Raw(messages.BadRequest, []byte(cause.Error())))
 }
 
 // appendCheckpoint counts an event that a filtered subscription has examined, whether or not it matched. Once every
@@ -113,14 +108,6 @@ func (sub *subscription) appendCheckpoint(b []byte, at store.Position) ([]byte, 
 	}
 	sub.seen = 0
 
-	start := len(b)
-	b = messages.AppendFrameStart(b, messages.CheckpointReached, sub.id, nil)
-	b, err := messages.Of(messages.CheckpointReached, &pb.CheckpointReached{
-		CommitPosition:  &at.Commit,
-		PreparePosition: &at.Prepare,
-	}).AppendTo(b)
-	if err != nil {
-		return b, err
-	}
-	return messages.EndFrame(b, start)
+	reached := &pb.CheckpointReached{CommitPosition: &at.Commit, PreparePosition: &at.Prepare}
+	return messages.AppendFrame(b, sub.id, nil, messages.Of(messages.CheckpointReached, reached))
 }

@@ -42,10 +42,8 @@ func (c *session) numbers32() bool {
 
 // numberForClient converts the event number that marks a deleted stream to its 32-bit form if the client needs that.
 // Other numbers are returned unchanged.
-func (c *session) numberForClient(n int64) int64 { return deletedNumberFor(n, c.numbers32()) }
-
-func deletedNumberFor(n int64, narrow bool) int64 {
-	if narrow && n == messages.DeletedNumber {
+func (c *session) numberForClient(n int64) int64 {
+	if n == messages.DeletedNumber && c.numbers32() {
 		return messages.DeletedNumber32
 	}
 	return n

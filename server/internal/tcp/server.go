@@ -2,7 +2,9 @@ package tcp
 
 import (
 	"log/slog"
+	"maps"
 	"net"
+	"slices"
 	"sync"
 
 	"github.com/goeventstore/eventstore/internal/base/secure"
@@ -36,11 +38,9 @@ type Server struct {
 
 // Config holds the dependencies of a Server.
 type Config struct {
-	Node    *core.Node
-	Users   *users.Service
-	Groups  *groupservice.Service
-	Dialect *core.Rules
-	Log     *slog.Logger
+	Node   *core.Node
+	Users  *users.Service
+	Groups *groupservice.Service
 	// Reject lets a cluster node reject a request, for example because it is not the leader. It returns the reply to
 	// send, or nil to serve the request. Leave it nil without a cluster.
 	Reject func(f *messages.Frame) *pb.NotHandled
@@ -52,8 +52,8 @@ func New(cfg *Config) *Server {
 		node:     cfg.Node,
 		users:    cfg.Users,
 		groups:   cfg.Groups,
-		dialect:  cfg.Dialect,
-		log:      cfg.Log,
+		dialect:  cfg.Node.Dialect,
+		log:      cfg.Node.Log,
 		reject:   cfg.Reject,
 		sessions: make(map[*session]struct{}),
 	}
@@ -69,10 +69,7 @@ func (s *Server) Serve(l net.Listener) { s.running.Go(func() { s.accept(l) }) }
 func (s *Server) Close() {
 	s.mu.Lock()
 	s.closed = true
-	open := make([]*session, 0, len(s.sessions))
-	for c := range s.sessions {
-		open = append(open, c)
-	}
+	open := slices.Collect(maps.Keys(s.sessions))
 	s.mu.Unlock()
 
 	for _, c := range open {
@@ -98,21 +95,14 @@ func (s *Server) removeSession(c *session) {
 	s.mu.Unlock()
 }
 
-// Connection holds the addresses and statistics of a client connection.
-type Connection struct {
-	Remote, Local string
-	Received      int64 // bytes
-	Secure        bool  // the connection uses TLS
-}
-
 // Connections returns the open connections.
-func (s *Server) Connections() []Connection {
+func (s *Server) Connections() []core.Connection {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	all := make([]Connection, 0, len(s.sessions))
+	all := make([]core.Connection, 0, len(s.sessions))
 	for c := range s.sessions {
 		_, isSecure := c.conn.(*secure.Conn)
-		all = append(all, Connection{c.addr, c.conn.LocalAddr().String(), c.received.Load(), isSecure})
+		all = append(all, core.Connection{c.addr, c.conn.LocalAddr().String(), c.received.Load(), isSecure})
 	}
 	return all
 }

@@ -13,9 +13,7 @@ func (c *session) writeEvents(f *messages.Frame, u *access.User) error {
 	r := c.server.node.NewRequest()
 	r.Body = append(r.Body, f.Body...)
 	if !decodeWrite(r.Body, &r.Write, &c.names, c.lenient()) || !c.server.dialect.ValidWrite(&r.Write) {
-		c.server.node.Release(r)
-		c.badRequest(f, "")
-		return nil
+		return c.rejectMalformed(r, f)
 	}
 
 	r.ID = f.ID

@@ -139,46 +139,30 @@ func (u *Service) Create(by *access.User, login, fullName, password string, grou
 
 // Update replaces the full name and the groups of a user.
 func (u *Service) Update(by *access.User, login, fullName string, groups []string) Result {
-	if !by.IsAdmin() {
-		return Unauthorized
-	}
-	return u.change(login, true, func(d *storedUser) Result {
+	return u.changeAsAdmin(by, login, true, func(d *storedUser) {
 		d.FullName = fullName
 		d.Groups = groups
-		return Success
 	})
 }
 
 // Enable lets a disabled user sign in again.
 func (u *Service) Enable(by *access.User, login string) Result {
-	if !by.IsAdmin() {
-		return Unauthorized
-	}
-	return u.change(login, false, func(d *storedUser) Result {
+	return u.changeAsAdmin(by, login, false, func(d *storedUser) {
 		d.Disabled = false
-		return Success
 	})
 }
 
 // Disable stops a user from signing in.
 func (u *Service) Disable(by *access.User, login string) Result {
-	if !by.IsAdmin() {
-		return Unauthorized
-	}
-	return u.change(login, true, func(d *storedUser) Result {
+	return u.changeAsAdmin(by, login, true, func(d *storedUser) {
 		d.Disabled = true
-		return Success
 	})
 }
 
 // ResetPassword replaces the password of a user.
 func (u *Service) ResetPassword(by *access.User, login, password string) Result {
-	if !by.IsAdmin() {
-		return Unauthorized
-	}
-	return u.change(login, true, func(d *storedUser) Result {
+	return u.changeAsAdmin(by, login, true, func(d *storedUser) {
 		d.setPassword(password)
-		return Success
 	})
 }
 
@@ -204,17 +188,11 @@ func (u *Service) Remove(by *access.User, login string) Result {
 		return result
 	}
 
-	deleted := u.deleteEvents(login, event.Number)
+	deleted, err := u.node.DeleteStream(userPrefix+login, event.Number, false)
 	if notified := u.writePasswordChanged(login); notified != Success {
 		return notified
 	}
-	return deleted
-}
-
-// deleteEvents soft-deletes the stream that stores a user's account.
-func (u *Service) deleteEvents(login string, expected int64) Result {
-	a, err := u.node.DeleteStream(userPrefix+login, expected, false)
-	return resultOf(a.Result, err)
+	return resultOf(deleted.Result, err)
 }
 
 // Get returns the details of a user.
@@ -281,6 +259,17 @@ func (u *Service) userData(login string) (storedUser, *store.Record, Result) {
 		return storedUser{}, nil, Failed
 	}
 	return data, event, Success
+}
+
+// changeAsAdmin makes a change that only an administrator may make.
+func (u *Service) changeAsAdmin(by *access.User, login string, notify bool, modify func(*storedUser)) Result {
+	if !by.IsAdmin() {
+		return Unauthorized
+	}
+	return u.change(login, notify, func(d *storedUser) Result {
+		modify(d)
+		return Success
+	})
 }
 
 // change reads a user's data, lets the callback modify it, and writes it back. If the callback does not return Success,

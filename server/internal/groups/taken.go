@@ -1,7 +1,0 @@
-package groups
-
-// Taken is a message that Group.Take returns to a client that polls over HTTP.
-type Taken struct {
-	Event
-	Retries int
-}
