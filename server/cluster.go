@@ -14,6 +14,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/goeventstore/eventstore/internal/base/gate"
+	"github.com/goeventstore/eventstore/internal/base/wake"
 	"github.com/goeventstore/eventstore/server/internal/core"
 	"github.com/goeventstore/eventstore/server/internal/httpapi"
 	"github.com/goeventstore/eventstore/server/internal/quorum"
@@ -251,7 +252,7 @@ func (c *Cluster) lock() *quorum.World {
 func (c *Cluster) unlock() {
 	c.notifyNodes()
 	c.mu.Unlock()
-	core.Signal(c.wake)
+	wake.Up(c.wake)
 }
 
 // notifyNodes updates the role of each node whose state has changed, and wakes the node. The caller must hold the

@@ -3,6 +3,7 @@ package core
 import (
 	"strings"
 
+	"github.com/goeventstore/eventstore/internal/base/wake"
 	"github.com/goeventstore/eventstore/messages"
 	"github.com/goeventstore/eventstore/server/internal/store"
 )
@@ -102,7 +103,7 @@ func (w *writer) beginLarge(r *Request) {
 	}
 
 	w.large = &largeAppend{request: r, first: d.info.Last + 1, end: w.ahead.AheadFrom(), streams: map[string]bool{r.Write.Stream: true}}
-	Signal(w.nextChunk)
+	wake.Up(w.nextChunk)
 }
 
 // storeChunk stores the next chunk of the large append in progress, and completes the append after the last chunk.
@@ -132,7 +133,7 @@ func (w *writer) storeChunk() {
 	case err != nil:
 		w.finishLarge(err)
 	case l.written < len(events):
-		Signal(w.nextChunk)
+		wake.Up(w.nextChunk)
 	default:
 		err = w.ahead.FinishAhead(l.end)
 		w.finishLarge(err)
@@ -164,5 +165,5 @@ func (w *writer) finishLarge(err error) {
 	w.mu.Lock()
 	w.waiting = append(l.postponed, w.waiting...)
 	w.mu.Unlock()
-	Signal(w.wake)
+	wake.Up(w.wake)
 }

@@ -8,6 +8,7 @@ import (
 	"github.com/goeventstore/eventstore/internal/protocol/dotnet"
 	"github.com/goeventstore/eventstore/internal/protocol/wire"
 	"github.com/goeventstore/eventstore/messages"
+	"github.com/goeventstore/eventstore/server/internal/groups"
 	"github.com/goeventstore/eventstore/server/internal/store"
 )
 
@@ -107,6 +108,19 @@ func (v View) EventFor(r *store.Record, follow, narrow bool) (Resolved, error) {
 		return v.resolve(r)
 	}
 	return Resolved{Event: EncodedFor(r, narrow)}, nil
+}
+
+// EncodedMessage returns the event and the link that a group's consumer receives, as EncodedFor encodes them. event is
+// nil for a resolved link without a target, and link is nil if no link was resolved.
+func EncodedMessage(e *groups.Event, narrow bool) (event, link []byte) {
+	if !e.Followed {
+		return EncodedFor(e.Record, narrow), nil
+	}
+
+	if e.Target != nil {
+		event = EncodedFor(e.Target, narrow)
+	}
+	return event, EncodedFor(e.Record, narrow)
 }
 
 // EncodedFor returns the encoded event to send to a client. narrow means that the client uses 32-bit event numbers. A

@@ -4,6 +4,7 @@ import (
 	"sync/atomic"
 
 	"github.com/goeventstore/eventstore/internal/base/gate"
+	"github.com/goeventstore/eventstore/internal/base/wake"
 	"github.com/goeventstore/eventstore/server/internal/quorum"
 	"github.com/goeventstore/eventstore/server/internal/store"
 )
@@ -42,7 +43,7 @@ func NewMember(c Cluster, id int, log *store.Memory, stored int, g *gate.Gate) *
 }
 
 // Wake tells the writer that the state of the cluster has changed.
-func (m *Member) Wake() { Signal(m.changed) }
+func (m *Member) Wake() { wake.Up(m.changed) }
 
 // Stop marks the node as stopped. The caller must hold the cluster's lock.
 func (m *Member) Stop() { m.stopped = true }

@@ -10,6 +10,7 @@ import (
 	"github.com/google/uuid"
 	"google.golang.org/protobuf/encoding/protowire"
 
+	"github.com/goeventstore/eventstore/internal/base/wake"
 	"github.com/goeventstore/eventstore/internal/protocol/access"
 	"github.com/goeventstore/eventstore/messages"
 	"github.com/goeventstore/eventstore/server/internal/store"
@@ -120,7 +121,7 @@ func (n *Node) Submit(requests ...*Request) {
 	w.mu.Lock()
 	w.waiting = append(w.waiting, requests...)
 	w.mu.Unlock()
-	Signal(w.wake)
+	wake.Up(w.wake)
 }
 
 // release resets a request and returns it to the pool, keeping its buffers unless they are large.
@@ -140,7 +141,7 @@ func (w *writer) close() {
 	w.mu.Lock()
 	w.closed = true
 	w.mu.Unlock()
-	Signal(w.wake)
+	wake.Up(w.wake)
 }
 
 func (w *writer) run() {

@@ -34,15 +34,6 @@ func (e *Event) Subject() *store.Record {
 	return e.Record
 }
 
-// Resolved returns the event and the link that a client receives. event is nil for a resolved link without a target,
-// and link is nil if no link was resolved.
-func (e *Event) Resolved() (event, link *store.Record) {
-	if e.Followed {
-		return e.Target, e.Record
-	}
-	return e.Record, nil
-}
-
 // size returns the approximate size in bytes.
 func (e *Event) size() int {
 	n := len(e.Record.Encoded)

@@ -49,6 +49,17 @@ const (
 	PinnedByCorrelation = "PinnedByCorrelation"
 )
 
+// StrategyName returns name. If it is empty, the flag that older clients and stored groups have instead decides.
+func StrategyName(name string, preferRoundRobin bool) string {
+	switch {
+	case name != "":
+		return name
+	case preferRoundRobin:
+		return RoundRobin
+	}
+	return DispatchToSingle
+}
+
 // KnownStrategy reports whether name is a consumer strategy. The comparison is case-sensitive.
 func KnownStrategy(name string) bool {
 	return slices.Contains([]string{RoundRobin, DispatchToSingle, Pinned, PinnedByCorrelation}, name)

@@ -140,12 +140,7 @@ func (s *Service) load(stream string) error {
 			settings.StartFrom = from
 		}
 		settings.StartPosition = ""
-		if settings.Strategy == "" { // older versions stored only a round-robin flag
-			settings.Strategy = groups.DispatchToSingle
-			if settings.RoundRobin {
-				settings.Strategy = groups.RoundRobin
-			}
-		}
+		settings.Strategy = groups.StrategyName(settings.Strategy, settings.RoundRobin)
 
 		if !usable(settings) || s.byKey[Key(settings.Stream, settings.Group)] != nil {
 			continue

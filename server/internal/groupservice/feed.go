@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/goeventstore/eventstore/internal/base/wake"
 	"github.com/goeventstore/eventstore/internal/protocol/access"
 	"github.com/goeventstore/eventstore/messages"
 	"github.com/goeventstore/eventstore/server/internal/core"
@@ -99,7 +100,7 @@ func (s *Service) Committed(streams []string) {
 	s.inbox.mu.Unlock()
 
 	if anyQueued {
-		core.Signal(s.wake)
+		wake.Up(s.wake)
 	}
 }
 
@@ -109,7 +110,7 @@ func (s *Service) runLater(do func()) {
 	s.inbox.mu.Lock()
 	s.inbox.callbacks = append(s.inbox.callbacks, do)
 	s.inbox.mu.Unlock()
-	core.Signal(s.wake)
+	wake.Up(s.wake)
 }
 
 // processInbox does the work that was queued for the Run goroutine: it runs the scheduled callbacks, passes newly
@@ -150,7 +151,7 @@ func (s *Service) readLater(g *group) {
 	if _, wants := g.Wants(); wants && !g.queued {
 		g.queued = true
 		s.readQueue = append(s.readQueue, g)
-		core.Signal(s.wake)
+		wake.Up(s.wake)
 	}
 }
 

@@ -11,6 +11,7 @@ import (
 
 	"github.com/google/uuid"
 
+	"github.com/goeventstore/eventstore/internal/base/wake"
 	"github.com/goeventstore/eventstore/messages"
 	"github.com/goeventstore/eventstore/server/internal/core"
 	"github.com/goeventstore/eventstore/server/internal/groups"
@@ -167,7 +168,7 @@ func (s *Service) add(settings *groups.Settings) (*group, error) {
 	s.byKey[key] = g
 	s.entries = append(s.entries, g)
 	s.count.Store(int64(len(s.entries)))
-	core.Signal(s.wake) // wake the Run goroutine so that it starts its ticker
+	wake.Up(s.wake) // wake the Run goroutine so that it starts its ticker
 	return g, nil
 }
 

@@ -9,6 +9,7 @@ import (
 
 	"github.com/google/uuid"
 
+	"github.com/goeventstore/eventstore/internal/base/wake"
 	"github.com/goeventstore/eventstore/internal/protocol/access"
 	"github.com/goeventstore/eventstore/internal/protocol/rpc"
 	"github.com/goeventstore/eventstore/messages"
@@ -66,7 +67,7 @@ func (w *batchWrite) Reply(_ *core.Origin, outcome *core.Outcome) {
 	w.batch.queueReply(w)
 }
 
-func (w *batchWrite) Flush()           { core.Signal(w.batch.wake) }
+func (w *batchWrite) Flush()           { wake.Up(w.batch.wake) }
 func (w *batchWrite) BodyReleased(int) {}
 
 // queueReply queues the reply to a completed append. The caller must hold b.mu.
@@ -173,7 +174,7 @@ func (b *batch) sendReplies(done []*batchWrite) (unanswered int, err error) {
 	if len(done) == 0 {
 		return unanswered, nil
 	}
-	core.Signal(b.sent)
+	wake.Up(b.sent)
 	return unanswered, b.flush()
 }
 
@@ -296,7 +297,7 @@ func (b *batch) dispatch(w *batchWrite, m *rpc.BatchRequest, rejection *rpc.Stat
 	if rejection == nil && m.Final {
 		w.submit(b.call, w)
 	} else {
-		core.Signal(b.wake)
+		wake.Up(b.wake)
 	}
 }
 

@@ -5,6 +5,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/goeventstore/eventstore/internal/base/wake"
 	"github.com/goeventstore/eventstore/internal/protocol/access"
 	"github.com/goeventstore/eventstore/internal/protocol/rpc"
 	"github.com/goeventstore/eventstore/internal/protocol/rpc/rpcpb"
@@ -63,7 +64,7 @@ func (c *call) nodeStats() error {
 
 	period := time.Duration(min(max(request.GetPeriodMs(), minStatsPeriod), maxStatsPeriod)) * time.Millisecond
 	due := make(chan struct{}, 1) // buffered, so that the timer never blocks
-	timer := time.AfterFunc(period, func() { core.Signal(due) })
+	timer := time.AfterFunc(period, func() { wake.Up(due) })
 	defer timer.Stop()
 
 	for {

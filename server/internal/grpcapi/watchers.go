@@ -3,7 +3,7 @@ package grpcapi
 import (
 	"sync"
 
-	"github.com/goeventstore/eventstore/server/internal/core"
+	"github.com/goeventstore/eventstore/internal/base/wake"
 )
 
 // watchers tracks the subscriptions that are waiting for new events, so that a commit can wake them.
@@ -45,11 +45,11 @@ func (w *watchers) wake(streams []string) {
 	}
 
 	for c := range w.byStream[""] {
-		core.Signal(c)
+		wake.Up(c)
 	}
 	for _, stream := range streams {
 		for c := range w.byStream[stream] {
-			core.Signal(c)
+			wake.Up(c)
 		}
 	}
 }

@@ -1,6 +1,7 @@
 package httpapi
 
 import (
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"net/http"
@@ -110,29 +111,19 @@ func (c *call) groupSettings() (*groupSettings, *response) {
 
 	// Before 20.6, a zero also selects the default value.
 	s := given.groupSettings
-	for _, number := range []struct{ given, fallback *int32 }{
-		{&s.MessageTimeout, &defaultGroupSettings.MessageTimeout},
-		{&s.MaxRetries, &defaultGroupSettings.MaxRetries},
-		{&s.LiveBuffer, &defaultGroupSettings.LiveBuffer},
-		{&s.Buffer, &defaultGroupSettings.Buffer},
-		{&s.ReadBatch, &defaultGroupSettings.ReadBatch},
-		{&s.CheckpointAfter, &defaultGroupSettings.CheckpointAfter},
-		{&s.MinCheckpoint, &defaultGroupSettings.MinCheckpoint},
-		{&s.MaxCheckpoint, &defaultGroupSettings.MaxCheckpoint},
-		{&s.MaxSubscribers, &defaultGroupSettings.MaxSubscribers},
-	} {
-		if *number.given == 0 {
-			*number.given = *number.fallback
-		}
-	}
+	s.MessageTimeout = cmp.Or(s.MessageTimeout, defaultGroupSettings.MessageTimeout)
+	s.MaxRetries = cmp.Or(s.MaxRetries, defaultGroupSettings.MaxRetries)
+	s.LiveBuffer = cmp.Or(s.LiveBuffer, defaultGroupSettings.LiveBuffer)
+	s.Buffer = cmp.Or(s.Buffer, defaultGroupSettings.Buffer)
+	s.ReadBatch = cmp.Or(s.ReadBatch, defaultGroupSettings.ReadBatch)
+	s.CheckpointAfter = cmp.Or(s.CheckpointAfter, defaultGroupSettings.CheckpointAfter)
+	s.MinCheckpoint = cmp.Or(s.MinCheckpoint, defaultGroupSettings.MinCheckpoint)
+	s.MaxCheckpoint = cmp.Or(s.MaxCheckpoint, defaultGroupSettings.MaxCheckpoint)
+	s.MaxSubscribers = cmp.Or(s.MaxSubscribers, defaultGroupSettings.MaxSubscribers)
 
-	switch name := given.NamedConsumerStrategy; {
-	case name == nil, *name == "" && s.PreferRoundRobin:
-		s.Strategy = defaultGroupSettings.Strategy
-	case *name == "":
-		s.Strategy = groups.DispatchToSingle
-	default:
-		s.Strategy = *name
+	s.Strategy = defaultGroupSettings.Strategy
+	if name := given.NamedConsumerStrategy; name != nil {
+		s.Strategy = groups.StrategyName(*name, s.PreferRoundRobin)
 	}
 
 	return c.validateSettings(&s)
@@ -151,12 +142,7 @@ func (c *call) newerGroupSettings(body []byte) (*groupSettings, *response) {
 		given.StartPosition = nil
 	}
 
-	if s.Strategy == "" {
-		s.Strategy = groups.DispatchToSingle
-		if s.PreferRoundRobin {
-			s.Strategy = groups.RoundRobin
-		}
-	}
+	s.Strategy = groups.StrategyName(s.Strategy, s.PreferRoundRobin)
 
 	if given.StartPosition != nil && c.since(core.Generation2110) {
 		var ok bool

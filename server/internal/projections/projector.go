@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/goeventstore/eventstore/internal/base/wake"
 	"github.com/goeventstore/eventstore/server/internal/core"
 	"github.com/goeventstore/eventstore/server/internal/store"
 )
@@ -59,7 +60,7 @@ type pendingBatch struct {
 // Reply implements core.Requester.
 func (b *pendingBatch) Reply(_ *core.Origin, c *core.Outcome) {
 	b.failed = c.Failed()
-	core.Signal(b.done)
+	wake.Up(b.done)
 }
 
 func (b *pendingBatch) Flush()           {}
@@ -91,7 +92,7 @@ func (p *Projector) Committed(streams []string) {
 		p.indexed = -1 // nothing counts as indexed now, so Wait blocks until the rebuild is done
 		p.mu.Unlock()
 	}
-	core.Signal(p.wake)
+	wake.Up(p.wake)
 }
 
 // Hold postpones the indexing of events that are committed from now on, until release is called.
@@ -99,7 +100,7 @@ func (p *Projector) Hold() (release func()) {
 	releaseHold := p.holds.Add(p.node.Store)
 	return func() {
 		releaseHold()
-		core.Signal(p.wake)
+		wake.Up(p.wake)
 	}
 }
 

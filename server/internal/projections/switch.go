@@ -3,7 +3,7 @@ package projections
 import (
 	"slices"
 
-	"github.com/goeventstore/eventstore/server/internal/core"
+	"github.com/goeventstore/eventstore/internal/base/wake"
 	"github.com/goeventstore/eventstore/server/internal/store"
 )
 
@@ -95,7 +95,7 @@ func (p *Projector) Switch(name string, run bool) {
 	}
 	p.mu.Unlock()
 
-	core.Signal(p.wake)
+	wake.Up(p.wake)
 }
 
 // Restart stops the projections that run, and starts them again.

@@ -27,14 +27,6 @@ var (
 
 // settingsOf extracts a group's settings from a create or update request. Both requests have the same fields.
 func settingsOf(m *pb.CreatePersistentSubscription) *groups.Settings {
-	strategy := dotnet.DecodeUTF8(m.GetNamedConsumerStrategy())
-	if strategy == "" {
-		strategy = groups.DispatchToSingle
-		if m.GetPreferRoundRobin() {
-			strategy = groups.RoundRobin
-		}
-	}
-
 	return &groups.Settings{
 		Stream:          dotnet.DecodeUTF8(m.GetEventStreamId()),
 		Group:           dotnet.DecodeUTF8(m.GetSubscriptionGroupName()),
@@ -50,7 +42,7 @@ func settingsOf(m *pb.CreatePersistentSubscription) *groups.Settings {
 		CheckpointMin:   m.GetCheckpointMinCount(),
 		CheckpointMax:   m.GetCheckpointMaxCount(),
 		MaxConsumers:    m.GetSubscriberMaxCount(),
-		Strategy:        strategy,
+		Strategy:        groups.StrategyName(dotnet.DecodeUTF8(m.GetNamedConsumerStrategy()), m.GetPreferRoundRobin()),
 	}
 }
 

@@ -7,6 +7,7 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"github.com/goeventstore/eventstore/internal/base/wake"
 	"github.com/goeventstore/eventstore/messages"
 	"github.com/goeventstore/eventstore/server/internal/core"
 )
@@ -74,7 +75,7 @@ func (o *output) send(frame []byte) error {
 	o.mu.Lock()
 	err := o.add(frame)
 	o.mu.Unlock()
-	core.Signal(o.wake)
+	wake.Up(o.wake)
 	return err
 }
 
@@ -88,7 +89,7 @@ func (o *output) sendOwned(frame []byte) error {
 	}
 	o.mu.Unlock()
 
-	core.Signal(o.wake)
+	wake.Up(o.wake)
 	return err
 }
 
@@ -138,7 +139,7 @@ func (o *output) sendUrgent(command messages.Command, id messages.ID) error {
 	}
 	o.mu.Unlock()
 
-	core.Signal(o.wake)
+	wake.Up(o.wake)
 	return err
 }
 
@@ -150,7 +151,7 @@ func (o *output) finish(frame []byte, cause error) {
 		o.endCause = cause
 	}
 	o.mu.Unlock()
-	core.Signal(o.wake)
+	wake.Up(o.wake)
 }
 
 // add copies a frame to the end of the output queue. The caller holds o.mu.

@@ -102,7 +102,7 @@ func (s *Server) Connections() []core.Connection {
 	all := make([]core.Connection, 0, len(s.sessions))
 	for c := range s.sessions {
 		_, isSecure := c.conn.(*secure.Conn)
-		all = append(all, core.Connection{c.addr, c.conn.LocalAddr().String(), c.received.Load(), isSecure})
+		all = append(all, core.Connection{Remote: c.addr, Local: c.conn.LocalAddr().String(), Received: c.received.Load(), Secure: isSecure})
 	}
 	return all
 }

@@ -1,6 +1,7 @@
 package tcp
 
 import (
+	"github.com/goeventstore/eventstore/internal/base/wake"
 	"github.com/goeventstore/eventstore/server/internal/core"
 )
 
@@ -78,7 +79,7 @@ func (o *output) releaseBytes(size int) {
 	o.mu.Unlock()
 
 	if waiting {
-		core.Signal(o.quotaFreed)
+		wake.Up(o.quotaFreed)
 	}
 }
 
@@ -94,9 +95,9 @@ func (o *output) sendReplies(frames []byte, requests, size int) error {
 	o.quota.waiting = false
 	o.mu.Unlock()
 
-	core.Signal(o.wake)
+	wake.Up(o.wake)
 	if waiting {
-		core.Signal(o.quotaFreed)
+		wake.Up(o.quotaFreed)
 	}
 	return err
 }
