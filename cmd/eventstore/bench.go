@@ -8,12 +8,12 @@ import (
 	"math"
 	"slices"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/google/uuid"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/base/parallel"
 	"github.com/goeventstore/eventstore/subscription"
 )
 
@@ -122,26 +122,14 @@ func (m measurement) row(name string, events int64) benchRow {
 // runCalls runs call b.Count times, spread over b.Workers goroutines, and times every call. The first error cancels the
 // remaining calls.
 func (b *bench) runCalls(ctx context.Context, call func(ctx context.Context, i int) error) (measurement, error) {
-	ctx, cancel := context.WithCancelCause(ctx)
-	defer cancel(nil)
 	calls, startedAt := make([]time.Duration, b.Count), time.Now()
-	var next atomic.Int64
-	var workers sync.WaitGroup
-
-	for range b.Workers {
-		workers.Go(func() {
-			for i := int(next.Add(1)) - 1; i < b.Count && ctx.Err() == nil; i = int(next.Add(1)) - 1 {
-				start := time.Now()
-				if err := call(ctx, i); err != nil {
-					cancel(err)
-				}
-				calls[i] = time.Since(start)
-			}
-		})
-	}
-	workers.Wait()
-
-	return measurement{calls, time.Since(startedAt)}, context.Cause(ctx)
+	err := parallel.Range(ctx, b.Workers, b.Count, func(ctx context.Context, i int) error {
+		start := time.Now()
+		err := call(ctx, i)
+		calls[i] = time.Since(start)
+		return err
+	})
+	return measurement{calls, time.Since(startedAt)}, err
 }
 
 // append appends one batch of events, and attaches metadata to the last event.

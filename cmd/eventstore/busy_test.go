@@ -14,6 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/cmd/eventstore/internal/health"
 	"github.com/goeventstore/eventstore/eventstoretest"
 	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 	listeners "github.com/goeventstore/eventstore/listener"
@@ -174,7 +175,7 @@ func showsTheLag(s *busyScene) {
 	var report statusJSON
 	require.NoError(s.t, json.Unmarshal([]byte(s.command("status", "--http", s.source.HTTPURL())), &report))
 	require.True(s.t, report.Complete, report.Notes)
-	i := slices.IndexFunc(report.Items, func(item statusItemJSON) bool { return item.Name == "orders" })
+	i := slices.IndexFunc(report.Items, func(item health.Item) bool { return item.Name == "orders" })
 	require.GreaterOrEqual(s.t, i, 0, "the listener is missing")
 	require.GreaterOrEqual(s.t, *report.Items[i].Lag, int64(waiting))
 	require.False(s.t, report.Items[i].LagIsLowerBound)

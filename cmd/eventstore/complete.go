@@ -11,6 +11,7 @@ import (
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/admin"
 	"github.com/goeventstore/eventstore/internal/app/groupconfig"
+	"github.com/goeventstore/eventstore/internal/app/streamcopy"
 	"github.com/goeventstore/eventstore/internal/cli/program"
 	"github.com/goeventstore/eventstore/server"
 )
@@ -96,7 +97,7 @@ func streamNames(ctx context.Context, to *remote, r program.Request) (names []st
 
 			var m eventstore.StreamMetadata
 			softDeleted := isMetadata && json.Unmarshal(e.Data, &m) == nil && m.SoftDeleted()
-			deleted := isTombstone(e) || softDeleted
+			deleted := streamcopy.IsTombstone(e) || softDeleted
 			if isMetadata && !deleted {
 				continue
 			}

@@ -89,13 +89,8 @@ func (l *listGroups) Run(ctx context.Context, std stdio) error {
 		Checkpoint string `json:"checkpoint"`
 	}
 
-	return l.withGroups(ctx, std, func(a *admin.Admin) (err error) {
-		var groups []admin.Group
-		if l.Stream == "" {
-			groups, err = a.Groups(ctx)
-		} else {
-			groups, err = a.GroupsOf(ctx, l.Stream)
-		}
+	return l.withGroups(ctx, std, func(a *admin.Admin) error {
+		groups, err := a.GroupsOf(ctx, l.Stream) // without a stream, it lists all groups
 		if err != nil {
 			return err
 		}

@@ -83,9 +83,7 @@ func (k *check) members(ctx context.Context, a *admin.Admin) ([]admin.Member, er
 		return nil, err
 	}
 
-	var major, minor int
-	_, _ = fmt.Sscanf(info.Version, "%d.%d", &major, &minor) // a version that we cannot parse is treated as old
-	isRecent := major > 21 || major == 21 && minor >= 2
+	isRecent := info.IsAtLeast(21, 2, 0) // a version that we cannot parse is treated as old
 	isNotLeader := info.State != "" && !gossipdoc.IsLeader(info.State)
 	if isRecent || isNotLeader {
 		gossip, err := a.Gossip(ctx)

@@ -2,6 +2,7 @@ package health
 
 import (
 	"context"
+	"maps"
 	"sync"
 	"time"
 
@@ -62,11 +63,7 @@ type progressState struct {
 }
 
 func (h *history) evictExpired() {
-	for key, t := range h.consumers {
-		if time.Since(t.last) > sampleTTL {
-			delete(h.consumers, key)
-		}
-	}
+	maps.DeleteFunc(h.consumers, func(_ consumerKey, t progressState) bool { return time.Since(t.last) > sampleTTL })
 }
 
 // add compares a sample with the consumer's previous sample to detect progress, and returns the updated history.

@@ -171,7 +171,7 @@ type fileSource struct {
 func (f fileSource) FindChanges(ctx context.Context, p *streamcopy.Plan) error {
 	now := time.Now()
 	expiry := make(map[*streamcopy.Stream]time.Time) // events older than this time have expired since the export
-	var groups fileGroups
+	groups := fileGroups{parked: make(map[string]*parked)}
 
 	err := f.records.checked(ctx, p.Progress.Begin("checking the file"), func(r *Record) error {
 		switch {

@@ -190,9 +190,6 @@ func (f *fileGroups) add(p *plan, r *Record) bool {
 		k := newParked()
 		k.State, _ = r.State.state()
 		k.RunStart = r.State.First
-		if f.parked == nil {
-			f.parked = make(map[string]*parked)
-		}
 		f.parked[r.State.Stream] = k
 		p.SawName(r.State.Stream)
 	case r.Event != nil && f.parked[r.Event.Stream] != nil:

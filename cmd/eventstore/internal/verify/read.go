@@ -38,10 +38,7 @@ type cursor struct {
 	upTo   eventstore.Position   // the last position to read; used only for $all
 	single bool                  // request only one event in the next page
 
-	pager interface {
-		Read(context.Context, eventstore.Checkpoint) (eventstore.Page, error)
-		Close()
-	}
+	pager    private.Pager
 	events   []eventstore.ResolvedEvent // the events of the current page that have not been consumed
 	ended    bool
 	presence presence
