@@ -27,8 +27,8 @@ func (r *ReadSides) Forget(ctx context.Context, id string) error {
 		return fmt.Errorf("%w: remove %q from this process's configuration first", ErrInUse, id)
 	}
 
-	var a *agreement
-	if err := withReplyTimeout(ctx, func(ctx context.Context) (err error) { a, err = r.control.read(ctx); return err }); err != nil {
+	a, err := withReplyTimeout(ctx, r.control.read)
+	if err != nil {
 		return err
 	}
 	if a.Sides[id] == nil {
@@ -48,7 +48,7 @@ func (r *ReadSides) Forget(ctx context.Context, id string) error {
 		}
 	}
 
-	_, err := r.update(ctx, func(a *agreement) (bool, error) {
+	_, err = r.update(ctx, func(a *agreement) (bool, error) {
 		delete(a.Sides, id)
 		return true, nil
 	})

@@ -188,23 +188,19 @@ var errNoReply = errors.New("the event store did not respond")
 
 // withReplyTimeout calls do with a short timeout, so that an operator gets a clear error if the event store does not
 // respond.
-func withReplyTimeout(ctx context.Context, do func(context.Context) error) error {
+func withReplyTimeout[T any](ctx context.Context, do func(context.Context) (T, error)) (T, error) {
 	short, cancel := context.WithTimeout(ctx, replyTimeout)
 	defer cancel()
-	err := do(short)
+	result, err := do(short)
 	if err != nil && short.Err() != nil && ctx.Err() == nil {
-		return fmt.Errorf("%w within %v: %w", errNoReply, replyTimeout, err)
+		err = fmt.Errorf("%w within %v: %w", errNoReply, replyTimeout, err)
 	}
-	return err
+	return result, err
 }
 
 // update changes the state that all processes share. It has a short timeout, because an operator is waiting.
-func (r *ReadSides) update(ctx context.Context, change func(*agreement) (bool, error)) (a *agreement, err error) {
-	err = withReplyTimeout(ctx, func(ctx context.Context) error {
-		a, err = r.control.update(ctx, change)
-		return err
-	})
-	return a, err
+func (r *ReadSides) update(ctx context.Context, change func(*agreement) (bool, error)) (*agreement, error) {
+	return withReplyTimeout(ctx, func(ctx context.Context) (*agreement, error) { return r.control.update(ctx, change) })
 }
 
 // waitUntil polls the stored state of the given shards until isDone is true for all of them.

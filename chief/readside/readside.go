@@ -10,7 +10,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
-	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/google/uuid"
@@ -128,8 +128,7 @@ type ReadSides struct {
 	processes   *processes
 	checkpoints *checkpoints
 
-	mu      sync.Mutex // guards running
-	running bool
+	running atomic.Bool
 }
 
 // shard identifies one shard of one read side.
@@ -239,13 +238,9 @@ const pollInterval = time.Second
 // Run delivers the events of this process's shards until ctx is done, and then returns nil. It returns an error if the
 // client is closed. Other event store errors are logged to the client's logger and retried.
 func (r *ReadSides) Run(ctx context.Context) error {
-	r.mu.Lock()
-	if r.running {
-		r.mu.Unlock()
+	if r.running.Swap(true) {
 		return fmt.Errorf("%w: readside: Run is already running", eventstore.ErrArgument)
 	}
-	r.running = true
-	r.mu.Unlock()
 
 	c := &assigner{ReadSides: r, logLimit: throttle.NewLimiter(1, time.Minute)}
 	watchProcesses := func(ctx context.Context) { r.processes.run(bookkeeping.Mark(ctx), r.workers.Wake) }
@@ -258,9 +253,7 @@ func (r *ReadSides) Run(ctx context.Context) error {
 		c.report(last, err)
 	}
 
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.running = false
+	r.running.Store(false)
 	return closed
 }
 

@@ -38,7 +38,7 @@ func (r *ReadSides) Register(server grpc.ServiceRegistrar) {
 		allShardsMethod("SkipOffset", r.Skip), oneShardMethod("SkipOffsetByShard", r.Skip),
 	}}, r)
 	chiefpb.RegisterReadSideServiceServer(server, &readSideServer{sides: r})
-	chiefpb.RegisterCompactionServiceServer(server, &compactionServer{sides: r})
+	chiefpb.RegisterCompactionServiceServer(server, &readSideServer{sides: r})
 }
 
 // allShardsMethod builds a gRPC method that applies do to all shards of a read side.
@@ -75,8 +75,8 @@ func (r *ReadSides) offsets(ctx context.Context, id string, number int) ([]*chie
 		return nil, err
 	}
 
-	var a *agreement
-	if err := withReplyTimeout(ctx, func(ctx context.Context) (err error) { a, err = r.control.read(ctx); return err }); err != nil {
+	a, err := withReplyTimeout(ctx, r.control.read)
+	if err != nil {
 		return nil, err
 	}
 
@@ -95,9 +95,11 @@ func (r *ReadSides) offsets(ctx context.Context, id string, number int) ([]*chie
 	return offsets, nil
 }
 
-// readSideServer implements the gRPC ReadSideService.
+// readSideServer implements the gRPC services ReadSideService and CompactionService.
 type readSideServer struct {
 	chiefpb.UnimplementedReadSideServiceServer
+	chiefpb.UnimplementedCompactionServiceServer
+
 	sides *ReadSides
 }
 
@@ -121,13 +123,7 @@ func (s *readSideServer) ReplaySkipped(ctx context.Context, q *chiefpb.ReplaySki
 	return &chiefpb.ReplaySkippedResponse{Handled: uint32(handled), Failed: uint32(failed)}, statusError(err)
 }
 
-// compactionServer implements the gRPC CompactionService.
-type compactionServer struct {
-	chiefpb.UnimplementedCompactionServiceServer
-	sides *ReadSides
-}
-
-func (s *compactionServer) ForgetReadSide(ctx context.Context, q *chiefpb.ForgetReadSideRequest) (*chiefpb.ForgetReadSideResponse, error) {
+func (s *readSideServer) ForgetReadSide(ctx context.Context, q *chiefpb.ForgetReadSideRequest) (*chiefpb.ForgetReadSideResponse, error) {
 	return &chiefpb.ForgetReadSideResponse{}, statusError(s.sides.Forget(ctx, q.GetReadSideId()))
 }
 

@@ -107,7 +107,7 @@ type api struct {
 // newAPI creates the servers without starting them, so the caller can still register more gRPC services.
 func newAPI(service *chief.Service, state *health.Server, cfg *settings, tel *telemetry, log *slog.Logger) *api {
 	a := &api{service: service}
-	limit := grpc.MaxRecvMsgSize(messageLimit(maxCommand, cfg.maxState))
+	limit := grpc.MaxRecvMsgSize(messageLimit(maxCommand, cfg.service.MaxStateBytes))
 	a.grpc = newGRPCServer(state, cfg.tls.port(cfg.tls.clientCA, log), append(slices.Concat(tel.server, service.ServerOptions()), limit))
 	service.Register(a.grpc) // also registers gRPC reflection
 

@@ -11,6 +11,7 @@ import (
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/chief/internal/layout"
 	"github.com/goeventstore/eventstore/internal/app/bookkeeping"
+	"github.com/goeventstore/eventstore/internal/base/pause"
 )
 
 const (
@@ -37,29 +38,15 @@ type scavengeRecord struct {
 	Size     int64 `json:"size"`     // the size of the database file after the scavenge, in bytes
 }
 
-// start launches a goroutine that scavenges whenever enough data has been written, until stop is called.
-func (s *scavenger) start(ctx context.Context) (stop func()) {
-	ctx, cancel := context.WithCancel(bookkeeping.Mark(ctx))
-	done := make(chan struct{})
-	go func() {
-		defer close(done)
-		for wait := scavengeCheckInterval; ; {
-			select {
-			case <-ctx.Done():
-				return
-			case <-time.After(wait):
-			}
-
-			wait = scavengeCheckInterval
-			if err := s.scavengeIfDue(ctx); err != nil && ctx.Err() == nil && !errors.Is(err, eventstore.ErrScavengeInProgress) {
-				s.log.LogAttrs(ctx, slog.LevelWarn, "automatic scavenge failed, retrying later", slog.Any("err", err))
-				wait = scavengeRetryDelay
-			}
+// run scavenges whenever enough data has been written, until ctx is done.
+func (s *scavenger) run(ctx context.Context) {
+	ctx = bookkeeping.Mark(ctx)
+	for wait := scavengeCheckInterval; pause.For(ctx, wait) == nil; {
+		wait = scavengeCheckInterval
+		if err := s.scavengeIfDue(ctx); err != nil && ctx.Err() == nil && !errors.Is(err, eventstore.ErrScavengeInProgress) {
+			s.log.LogAttrs(ctx, slog.LevelWarn, "automatic scavenge failed, retrying later", slog.Any("err", err))
+			wait = scavengeRetryDelay
 		}
-	}()
-	return func() {
-		cancel()
-		<-done
 	}
 }
 

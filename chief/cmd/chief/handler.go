@@ -54,25 +54,28 @@ func grpcWriter(s handlerSettings, tel *telemetry) (chief.Writer, func() error, 
 }
 
 func httpWriter(s handlerSettings, tel *telemetry) (chief.Writer, func() error, error) {
-	transport := newTransport()
+	baseURL, client, closeAll := newHTTPClient(s, tel)
+	client.Timeout = s.timeout
+	w, err := chief.HTTPWriter(baseURL, client)
+	return w, closeAll, err
+}
+
+// newHTTPClient returns the base URL of a write or read handler, and a client for calling it. The client ignores proxy
+// variables, as the gRPC connections do.
+func newHTTPClient(s handlerSettings, tel *telemetry) (baseURL string, client *http.Client, closeAll func() error) {
 	base := url.URL{Scheme: "http", Host: net.JoinHostPort(s.host, strconv.Itoa(s.port))}
 	if s.tls {
 		base.Scheme = "https"
 	}
 
-	w, err := chief.HTTPWriter(base.String(), &http.Client{Transport: tel.traceCalls(transport), Timeout: s.timeout})
-	return w, func() error {
-		transport.CloseIdleConnections()
-		return nil
-	}, err
-}
-
-// newTransport returns the HTTP transport for calling handlers. It ignores proxy variables, as the gRPC connections do.
-func newTransport() *http.Transport {
-	return &http.Transport{
+	transport := &http.Transport{
 		MaxIdleConnsPerHost: 100,
 		IdleConnTimeout:     time.Minute,
 		TLSClientConfig:     &tls.Config{MinVersion: tls.VersionTLS12},
+	}
+	return base.String(), &http.Client{Transport: tel.traceCalls(transport)}, func() error {
+		transport.CloseIdleConnections()
+		return nil
 	}
 }
 

@@ -4,7 +4,6 @@ import (
 	"context"
 	"io"
 	"net/http"
-	"sync"
 	"time"
 
 	"google.golang.org/grpc/health"
@@ -25,8 +24,7 @@ var services = []string{"", "chief_of_state.v1.ChiefOfStateService"}
 // watchHealth pings the event store periodically and publishes the result as the gRPC health status. It runs until ctx
 // is done or stop is called.
 func watchHealth(ctx context.Context, client *eventstore.Client, state *health.Server) (stop func()) {
-	ctx, cancel := context.WithCancel(ctx)
-	check := func() {
+	check := func(ctx context.Context) {
 		ctx, cancel := context.WithTimeout(ctx, pingTimeout)
 		defer cancel()
 		status := grpc_health_v1.HealthCheckResponse_SERVING
@@ -38,9 +36,8 @@ func watchHealth(ctx context.Context, client *eventstore.Client, state *health.S
 		}
 	}
 
-	check()
-	var done sync.WaitGroup
-	done.Go(func() {
+	check(ctx)
+	return inBackground(ctx, func(ctx context.Context) {
 		ticker := time.NewTicker(pingInterval)
 		defer ticker.Stop()
 		for {
@@ -48,15 +45,10 @@ func watchHealth(ctx context.Context, client *eventstore.Client, state *health.S
 			case <-ctx.Done():
 				return
 			case <-ticker.C:
-				check()
+				check(ctx)
 			}
 		}
 	})
-
-	return func() {
-		cancel()
-		done.Wait()
-	}
 }
 
 // healthHandler serves the liveness and readiness probes for containers, at the same paths as Chief of State.

@@ -5,9 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"net"
-	"net/http"
-	"net/url"
-	"strconv"
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/chief"
@@ -33,7 +30,7 @@ var readSidePolicies = map[string]readside.Policy{
 // ownsServer is true if the event store is embedded, so that no other process can reach it.
 func newReadSides(client *eventstore.Client, ownsServer bool, cfg *settings, tel *telemetry) (*readSides, error) {
 	isEmpty := len(cfg.readSides.sides) == 0
-	if isEmpty && cfg.keepEvents == 0 {
+	if isEmpty && cfg.service.KeepEvents == 0 {
 		return nil, nil //nolint:nilnil // nil means that there is nothing to run or manage
 	}
 
@@ -57,7 +54,7 @@ func newReadSides(client *eventstore.Client, ownsServer bool, cfg *settings, tel
 	}
 
 	var err error
-	r.ReadSides, err = readside.New(client, readside.Config{Service: cfg.service, Sides: sides, Shards: cfg.readSides.shards, Exclusive: ownsServer})
+	r.ReadSides, err = readside.New(client, readside.Config{Service: cfg.service.Service, Sides: sides, Shards: cfg.readSides.shards, Exclusive: ownsServer})
 	if err != nil {
 		return nil, errors.Join(err, r.close())
 	}
@@ -66,8 +63,8 @@ func newReadSides(client *eventstore.Client, ownsServer bool, cfg *settings, tel
 
 // connect returns a function that sends events to a read handler over gRPC or HTTP. It does not wait for a connection.
 func (r *readSides) connect(s readSideSettings, pings keepaliveSettings, tel *telemetry) (readside.Handler, error) {
+	handler := handlerSettings{host: s.host, port: s.port, tls: s.tls, connections: 1, timeout: s.timeout, keepalive: pings}
 	if s.protocol != "http" {
-		handler := handlerSettings{host: s.host, port: s.port, tls: s.tls, connections: 1, timeout: s.timeout, keepalive: pings}
 		p, err := dialHandler(handler, lookUpWith(net.DefaultResolver), tel.handler)
 		if err != nil {
 			return nil, err
@@ -76,16 +73,9 @@ func (r *readSides) connect(s readSideSettings, pings keepaliveSettings, tel *te
 		return readside.RemoteHandler(p), nil
 	}
 
-	base := url.URL{Scheme: "http", Host: net.JoinHostPort(s.host, strconv.Itoa(s.port))}
-	if s.tls {
-		base.Scheme = "https"
-	}
-	transport := newTransport()
-	r.closers = append(r.closers, func() error {
-		transport.CloseIdleConnections()
-		return nil
-	})
-	return chief.HTTPReader(base.String(), &http.Client{Transport: tel.traceCalls(transport)})
+	baseURL, client, closeAll := newHTTPClient(handler, tel)
+	r.closers = append(r.closers, closeAll)
+	return chief.HTTPReader(baseURL, client)
 }
 
 // start runs the read sides in the background until stop is called. If they fail earlier, the error is sent to failed.
@@ -94,18 +84,13 @@ func (r *readSides) start(ctx context.Context, failed chan<- error) (stop func()
 		return func() error { return nil }
 	}
 
-	ctx, cancel := context.WithCancel(ctx)
-	done := make(chan struct{})
-	go func() {
-		defer close(done)
+	stopRunning := inBackground(ctx, func(ctx context.Context) {
 		if err := r.Run(ctx); err != nil {
 			failed <- err
 		}
-	}()
-
+	})
 	return func() error {
-		cancel()
-		<-done
+		stopRunning()
 		return r.close()
 	}
 }

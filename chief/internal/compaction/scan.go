@@ -11,7 +11,6 @@ import (
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/app/history"
 	"github.com/goeventstore/eventstore/internal/app/private"
-	"github.com/goeventstore/eventstore/internal/client/paging"
 	"github.com/goeventstore/eventstore/internal/protocol/streammeta"
 )
 
@@ -33,7 +32,7 @@ type scan struct {
 	next    eventstore.Checkpoint // where the next read starts
 	hasMore bool                  // the last read stopped before the end of the log
 
-	pager paging.Pager[eventstore.Checkpoint, eventstore.Page] // nil between compaction rounds
+	pager private.Pager // nil between compaction rounds
 	// readsSingly makes the scan read one event at a time. It is set when the connection drops during a read, because
 	// an oversized page can be the cause.
 	readsSingly bool

@@ -8,10 +8,11 @@ import (
 	"log/slog"
 	"maps"
 	"math"
+	"slices"
 	"strconv"
-	"sync"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/base/parallel"
 )
 
 const (
@@ -27,27 +28,15 @@ const (
 // truncateAll truncates several streams concurrently. handled maps each stream to the number of the last event that all
 // read sides have handled.
 func (c *Compactor) truncateAll(ctx context.Context, handled map[string]int64) error {
-	ctx, cancel := context.WithCancelCause(ctx)
-	defer cancel(nil)
-
-	var writes sync.WaitGroup
-	slots := make(chan struct{}, maxWrites)
-	for stream, number := range handled {
-		slots <- struct{}{}
-		if ctx.Err() != nil {
-			break
+	streams := slices.Collect(maps.Keys(handled))
+	err := parallel.Each(ctx, maxWrites, streams, func(ctx context.Context, stream string) error {
+		// An error after a reconnect must not cancel the other goroutines, because they may need to undo their writes.
+		if err := c.truncate(ctx, stream, handled[stream]); c.checkConnection() == nil {
+			return err
 		}
-		writes.Go(func() {
-			defer func() { <-slots }()
-			// An error after a reconnect must not cancel the other goroutines, because they may need to undo their writes.
-			if err := c.truncate(ctx, stream, number); err != nil && c.checkConnection() == nil {
-				cancel(err)
-			}
-		})
-	}
-
-	writes.Wait()
-	return cmp.Or(c.checkConnection(), context.Cause(ctx))
+		return nil
+	})
+	return cmp.Or(c.checkConnection(), err)
 }
 
 // truncate hides a stream's old events by updating its metadata. handled is the number of the last event that all read
