@@ -1,5 +1,5 @@
-// Package retry counts the failed attempts of a call, and holds the limit on them. Whether it is safe to send a request
-// again is decided by package transport.
+// Package retry decides whether a call has a retry left, and how long it waits for it. Whether it is safe to send a
+// request again is decided by package transport.
 package retry
 
 import (
@@ -14,15 +14,46 @@ type Policy struct {
 	Backoff     func() backoff.BackOff // returns a new sequence of delays
 }
 
-// Budget is what one call has used of its retries. The zero value is that of a new call, and a copy goes on from where
-// the original was.
-type Budget struct{ failures int }
+// Budget is what one call has used of its retries. The zero value is that of a new call, and gets its sequence of delays
+// when it first needs one.
+type Budget struct {
+	failures int
+	delays   backoff.BackOff
+}
 
-// Spend records a failed attempt, and reports whether the policy allows another. It is the only function that counts
-// attempts or compares them with a limit. It neither blocks nor calls Backoff, so its caller may hold a lock.
-func (b *Budget) Spend(p Policy) (mayRetry bool) {
+// NewBudget returns a budget whose sequence of delays begins now, which matters if that sequence has a time limit.
+func (p Policy) NewBudget() Budget { return Budget{delays: p.Backoff()} }
+
+// NoBackoff is the argument of Next for an attempt that follows at once.
+const NoBackoff = false
+
+// Next records a failed attempt, and returns the delay before the next one, or false if the policy allows none. Every
+// limit on retries is applied here. With needsBackoff it runs code of the user, so the caller must not hold a lock.
+func (b *Budget) Next(p Policy, needsBackoff bool) (delay time.Duration, mayRetry bool) {
 	b.failures++
-	return p.MaxAttempts == 0 || b.failures < p.MaxAttempts
+	if p.MaxAttempts > 0 && b.failures >= p.MaxAttempts {
+		return 0, false
+	}
+	if !needsBackoff {
+		return 0, true
+	}
+
+	if b.delays == nil {
+		b.delays = p.Backoff()
+	}
+	delay = b.delays.NextBackOff()
+	return delay, delay != backoff.Stop
+}
+
+// ContinueFrom makes b count on from where other is. b keeps its own sequence of delays, which cannot be shared.
+func (b *Budget) ContinueFrom(other Budget) { b.failures = other.failures }
+
+// RestartDelays goes back to the first delay, unless that could change how long the call keeps trying.
+func (b *Budget) RestartDelays(p Policy) {
+	exponential, isExponential := b.delays.(*backoff.ExponentialBackOff)
+	if isExponential && exponential.MaxElapsedTime == 0 && p.MaxAttempts == 0 {
+		b.delays = nil
+	}
 }
 
 // Failures returns how many attempts have failed.
@@ -31,26 +62,19 @@ func (b *Budget) Failures() int { return b.failures }
 // Outlasts reports whether a call whose attempts all fail would be retried for at least the given time.
 func (p Policy) Outlasts(d time.Duration) bool {
 	const endless = 1000 // caps the attempts, because zero delays would never add up to d
-	delays := p.Backoff()
+	b := p.NewBudget()
 	// Check MaxElapsedTime separately: it is measured in real time, and the loop below only simulates the waits.
-	timed, isTimed := delays.(*backoff.ExponentialBackOff)
+	timed, isTimed := b.delays.(*backoff.ExponentialBackOff)
 	if isTimed && timed.MaxElapsedTime > 0 && timed.MaxElapsedTime <= d {
 		return false
 	}
 
-	var b Budget
 	for d > 0 && b.failures+1 < endless {
-		wait := delays.NextBackOff()
-		if wait == backoff.Stop || !b.Spend(p) {
+		wait, mayRetry := b.Next(p, true)
+		if !mayRetry {
 			return false
 		}
 		d -= wait
 	}
 	return true
-}
-
-// IsEndless reports whether a call with these delays is sure to be retried until its context is done.
-func (p Policy) IsEndless(delays backoff.BackOff) bool {
-	exponential, isExponential := delays.(*backoff.ExponentialBackOff)
-	return isExponential && exponential.MaxElapsedTime == 0 && p.MaxAttempts == 0
 }

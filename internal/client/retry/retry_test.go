@@ -14,7 +14,8 @@ func TestABudgetAllowsMaxAttempts(t *testing.T) {
 	} {
 		var b Budget
 		for i, mayRetry := range want {
-			require.Equal(t, mayRetry, b.Spend(Policy{MaxAttempts: limit}), "failure %d with a limit of %d", i+1, limit)
+			_, got := b.Next(Policy{MaxAttempts: limit}, NoBackoff)
+			require.Equal(t, mayRetry, got, "failure %d with a limit of %d", i+1, limit)
 			require.Equal(t, i+1, b.Failures())
 		}
 	}

@@ -111,7 +111,7 @@ func (c *Checked) attempt(ctx context.Context, loop *retryLoop, connection int64
 	call := loop.t.Begin(c.Request, c.Credentials)
 	defer call.Recycle()
 	call.OnlyOn = connection
-	call.budget = loop.budget
+	call.budget.ContinueFrom(loop.budget)
 
 	err := call.Do(ctx)
 	if err == nil {
@@ -123,7 +123,7 @@ func (c *Checked) attempt(ctx context.Context, loop *retryLoop, connection int64
 	}
 
 	call.mu.Lock()
-	loop.budget = call.budget
+	loop.budget.ContinueFrom(call.budget)
 	loop.conn = call.conn
 	call.mu.Unlock()
 	return call.Failure(err)

@@ -5,6 +5,8 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+
+	"github.com/goeventstore/eventstore/internal/client/retry"
 )
 
 // checkCredentials returns an error if the server cannot parse a call's credentials. nil stands for the client's own.
@@ -67,7 +69,7 @@ func (c *Call) renew(cause error) {
 	if mayRenew {
 		c.replied = false
 		c.lastErr = cause
-		_ = c.budget.Spend(t.Policy) // a retry with new credentials is made regardless
+		c.budget.Next(t.Policy, retry.NoBackoff) // a retry with new credentials is made regardless
 	}
 	c.mu.Unlock()
 

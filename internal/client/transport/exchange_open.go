@@ -8,11 +8,13 @@ import (
 	"github.com/goeventstore/eventstore/conn"
 	"github.com/goeventstore/eventstore/internal/base/pause"
 	"github.com/goeventstore/eventstore/internal/client/node"
+	"github.com/goeventstore/eventstore/internal/client/retry"
 	"github.com/goeventstore/eventstore/messages"
 )
 
 // Open sends a request with many replies, such as a subscription, and waits for the first, which the first Recv
-// returns. It retries and renews credentials by the same rules as a Call.
+// returns. It retries and renews credentials after the same failures as a Call. But it waits for a connection even with
+// Config.FailFast, and a new connection never restarts its sequence of delays.
 func (s Session) Open(ctx context.Context, r messages.Request, w Window) (*Exchange, error) {
 	x, failure := s.open(ctx, r, w)
 	if failure.Err != nil {
@@ -61,7 +63,7 @@ func (s Session) open(ctx context.Context, r messages.Request, w Window) (*Excha
 			return x, Failure{}
 		}
 		hasAskedSupply = hasAskedSupply || mustAsk
-		_ = loop.budget.Spend(t.Policy) // a retry with new credentials is made regardless
+		loop.budget.Next(t.Policy, retry.NoBackoff) // a retry with new credentials is made regardless
 	}
 }
 

@@ -4,8 +4,6 @@ import (
 	"context"
 	"time"
 
-	"github.com/cenkalti/backoff/v4"
-
 	"github.com/goeventstore/eventstore/internal/base/pause"
 	"github.com/goeventstore/eventstore/internal/client/retry"
 )
@@ -15,29 +13,25 @@ import (
 type retryLoop struct {
 	t      *Transport
 	budget retry.Budget
-	delays backoff.BackOff
 	conn   *connection // the connection of the last attempt, which the operation sets
 }
 
-func (t *Transport) newRetryLoop() retryLoop { return retryLoop{t: t, delays: t.Backoff()} }
+func (t *Transport) newRetryLoop() retryLoop { return retryLoop{t: t, budget: t.NewBudget()} }
 
 // awaitRetry charges an attempt that has failed with cause to the budget, and waits until the next one is due. If there
 // is no next one, it returns the error of the operation, which wraps cause.
 //
 // A new connection may lead to a healthy server, so it ends the wait.
 func (l *retryLoop) awaitRetry(ctx context.Context, cause error, end ending) error {
-	if !l.budget.Spend(l.t.Policy) {
+	delay, mayRetry := l.budget.Next(l.t.Policy, end.needsBackoff())
+	if !mayRetry {
 		return exhausted(cause)
 	}
 	if !end.needsBackoff() {
 		return nil
 	}
 
-	d := l.delays.NextBackOff()
-	if d == backoff.Stop {
-		return exhausted(cause)
-	}
-	timer := time.NewTimer(d)
+	timer := time.NewTimer(delay)
 	defer timer.Stop()
 
 	for {
