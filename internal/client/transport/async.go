@@ -8,7 +8,8 @@ import (
 	"github.com/goeventstore/eventstore/internal/base/pause"
 )
 
-// async is the state of a call that runs in the background until it completes or its context is canceled.
+// async is the state of a call that runs in the background until it completes or its context is canceled. Start sets
+// it up, and Call.mu guards the assignment of stopWatching.
 type async struct {
 	ctx   context.Context //nolint:containedctx // the operation goes on after Start has returned
 	state atomic.Uint32   // a combination of the bits below
@@ -22,11 +23,6 @@ const (
 	completed                    // the result has been written
 	awaited                      // a goroutine is waiting for the result, and must be woken
 )
-
-func (a *async) reset() {
-	a.ctx = nil
-	a.state.Store(0)
-}
 
 // Start sends an append or the request for a page without waiting for the reply. ctx applies to the whole operation.
 // When the call completes, the transport releases what Admit and EnterWrite have taken, or EnterPage.
