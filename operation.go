@@ -6,6 +6,7 @@ import (
 	"fmt"
 
 	"github.com/goeventstore/eventstore/internal/base/pause"
+	"github.com/goeventstore/eventstore/internal/client/admission"
 	"github.com/goeventstore/eventstore/internal/client/transport"
 	"github.com/goeventstore/eventstore/messages"
 )
@@ -69,10 +70,11 @@ func (op operation) withSlotPerStep() operation {
 
 // run carries out the operation with f, which gets the options for its steps. Any error is an *OpError.
 func (op operation) run[T any](ctx context.Context, f func(o callOptions) (T, error)) (result T, err error) {
-	if err := op.begin(ctx); err != nil {
+	permit := op.transport.Limits.NewPermit()
+	defer permit.Release()
+	if err := op.begin(ctx, &permit); err != nil {
 		return result, op.fail(err)
 	}
-	defer op.end()
 
 	result, err = f(op.stepOptions())
 	return result, op.fail(err)
@@ -84,8 +86,8 @@ func (op operation) do(ctx context.Context, f func(o callOptions) error) error {
 	return err
 }
 
-// begin admits the operation, and waits for its slot.
-func (op *operation) begin(ctx context.Context) error {
+// begin admits the operation, and waits for its slot. The caller releases the permit, even after an error.
+func (op *operation) begin(ctx context.Context, permit *admission.Permit) error {
 	t := op.transport
 	switch {
 	case op.invalid != nil:
@@ -96,38 +98,23 @@ func (op *operation) begin(ctx context.Context) error {
 		return pause.ContextError(ctx, nil)
 	}
 
-	if !op.options.parent.isAdmitted && !t.Admit() {
+	if !op.options.parent.isAdmitted && !permit.Admit() {
 		return ErrClosed
 	}
-
-	var err error
-	switch op.slot {
-	case plainSlot:
-		err = t.Enter(ctx, op.options.parent.hasSlot)
-	case writeSlot:
-		err = t.EnterWrite(ctx, op.options.credentials, op.size, op.options.parent.hasSlot)
-	case slotPerStep:
-	}
-	if err != nil && !op.options.parent.isAdmitted {
-		t.Dismiss()
-	}
-	return err
-}
-
-// end releases what begin has taken.
-func (op *operation) end() {
-	t := op.transport
-	switch op.slot {
-	case plainSlot:
-		t.Leave(op.options.parent.hasSlot)
-	case writeSlot:
-		t.LeaveWrite(op.size, op.options.parent.hasSlot)
-	case slotPerStep:
+	if op.slot == writeSlot {
+		if err := t.CheckCredentials(ctx, op.options.credentials); err != nil {
+			return err
+		}
 	}
 
-	if !op.options.parent.isAdmitted {
-		t.Dismiss()
+	switch {
+	// A step takes no bytes either, because the writes that have them may be waiting for the slot of its operation.
+	case op.options.parent.hasSlot, op.slot == slotPerStep:
+		return nil
+	case op.slot == writeSlot:
+		return permit.TakeWrite(ctx, op.size)
 	}
+	return permit.TakeSlot(ctx)
 }
 
 // stepOptions returns the options for the steps of the operation.

@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/goeventstore/eventstore/internal/client/admission"
 	"github.com/goeventstore/eventstore/internal/client/transport"
 )
 
@@ -85,7 +86,7 @@ func (s *Shared) eventCost(eventBytes int64) int64 {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return max(eventBytes, s.lastLoss.currentCost(), transport.PageWindow/s.shrunk.limit())
+	return max(eventBytes, s.lastLoss.currentCost(), admission.PageWindow/s.shrunk.limit())
 }
 
 func (l *loss) currentCost() int64 {
@@ -111,7 +112,7 @@ func (s *Shared) recordShrunk(count int64) {
 	defer s.mu.Unlock()
 	// Limit the other reads only if count is tiny, which suggests huge events. Smaller events need no extra limit,
 	// because we already cap the bytes that we request at once.
-	if count < transport.PageWindow/maxEventCost {
+	if count < admission.PageWindow/maxEventCost {
 		s.shrunk = shrunk{min(count, s.shrunk.limit()), time.Now()}
 	}
 }

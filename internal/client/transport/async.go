@@ -6,13 +6,15 @@ import (
 	"time"
 
 	"github.com/goeventstore/eventstore/internal/base/pause"
+	"github.com/goeventstore/eventstore/internal/client/admission"
 )
 
 // async is the state of a call that runs in the background until it completes or its context is canceled. Start sets
 // it up, and Call.mu guards the assignment of stopWatching.
 type async struct {
-	ctx   context.Context //nolint:containedctx // the operation goes on after Start has returned
-	state atomic.Uint32   // a combination of the bits below
+	ctx    context.Context  //nolint:containedctx // the operation goes on after Start has returned
+	permit admission.Permit // released when the call completes
+	state  atomic.Uint32    // a combination of the bits below
 	// stopWatching unregisters the callback that fails the call when ctx is done. It is nil if none was registered. The
 	// callback can still run after the call has completed, so a call that had one must never be reused.
 	stopWatching func() bool
@@ -25,8 +27,9 @@ const (
 )
 
 // Start sends an append or the request for a page without waiting for the reply. ctx applies to the whole operation.
-// When the call completes, the transport releases what Admit and EnterWrite have taken, or EnterPage.
-func (c *Call) Start(ctx context.Context) {
+// The call takes over the permit, and releases it when it completes.
+func (c *Call) Start(ctx context.Context, permit admission.Permit) {
+	c.async.permit = permit
 	c.async.ctx = ctx //nolint:fatcontext // first, because Discard needs it after a hook has panicked
 	if c.isTimed() {
 		c.async.ctx = c.reportStart(ctx)
@@ -113,15 +116,10 @@ func (c *Call) finishAsync(err error) {
 
 // publish makes err the result of an async call that the caller has claimed.
 func (c *Call) publish(err error) {
-	// Stop counting the call as in flight right away, because its caller may never collect the result.
 	if c.write != nil {
 		c.write.settleDoubt(err)
-		c.t.LeaveWrite(c.write.Size, false)
-		c.t.Dismiss()
-	} else {
-		c.t.Leave(false)
-		c.t.leavePage(c.page.window)
 	}
+	c.async.permit.Release() // right away, because the caller may never collect the result
 
 	c.err = err
 	previous := c.async.state.Or(completed)

@@ -68,11 +68,11 @@ func (s *streams) waitFor(ctx context.Context, name string, sentOnly bool) error
 		}
 
 		if !counted && t.live.Load() == nil && t.running.Err() == nil {
-			if t.FailFast || !t.waiting.enter(false) {
+			if t.FailFast || !t.Limits.Waiting.Enter(false) {
 				return t.cannotWait()
 			}
 			counted = true
-			defer t.waiting.leave()
+			defer t.Limits.Waiting.Leave()
 		}
 
 		select {

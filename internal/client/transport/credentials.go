@@ -9,10 +9,10 @@ import (
 	"github.com/goeventstore/eventstore/internal/client/retry"
 )
 
-// checkCredentials returns an error if the server cannot parse a call's credentials. nil stands for the client's own.
+// CheckCredentials returns an error if the server cannot parse a call's credentials. nil stands for the client's own.
 // The check is usually immediate. But some credentials, such as very long passwords, work only on servers before 20.6.
 // For those, we must wait for a connection to learn the server's version.
-func (t *Transport) checkCredentials(ctx context.Context, ofCall []byte) error {
+func (t *Transport) CheckCredentials(ctx context.Context, ofCall []byte) error {
 	credentials := t.credentials.Or(ofCall)
 	if !t.dialer.NeedsOldServer(credentials) {
 		return nil
@@ -50,7 +50,7 @@ func (t *Transport) renewCredentials(ctx context.Context, rejected []byte, cause
 	case err != nil:
 		err = fmt.Errorf("%w: %w", cause, err)
 	case hasOthers:
-		err = t.checkCredentials(ctx, nil)
+		err = t.CheckCredentials(ctx, nil)
 	}
 
 	if t.running.Err() != nil {

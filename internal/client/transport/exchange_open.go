@@ -99,14 +99,14 @@ func (s Session) checkOpen(ctx context.Context, kind callKind, w Window) error {
 	case s.t.ReadOnly && kind != query:
 		return ErrReadOnly
 	}
-	return s.t.checkCredentials(ctx, s.credentials)
+	return s.t.CheckCredentials(ctx, s.credentials)
 }
 
 // openOnce makes one attempt to start a request with many replies, and waits for the first. On error it may still
 // return the Exchange, already ended, so that the caller can tell which connection failed.
 func (s Session) openOnce(ctx context.Context, r messages.Request, w Window) (*Exchange, error) {
 	t := s.t
-	if t.draining.Load() {
+	if t.Limits.IsDraining() {
 		return nil, ErrClosed
 	}
 	c, err := t.waitForConnection(ctx)

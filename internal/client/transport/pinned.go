@@ -21,7 +21,7 @@ func (s Session) Pin() Pinned {
 // CanWrite reports whether the connection is still in use, and the session may send changes on it.
 func (p Pinned) CanWrite() bool {
 	t := p.session.t
-	return t.isLive(p.conn) && !t.draining.Load() && !t.ReadOnly && p.session.err == nil
+	return t.isLive(p.conn) && !t.Limits.IsDraining() && !t.ReadOnly && p.session.err == nil
 }
 
 // Call sends a request as conn.Conn.Call does, with the client's timeout. CanWrite must have returned true before.

@@ -1,19 +1,22 @@
 package transport
 
-import "github.com/goeventstore/eventstore/internal/base/linked"
+import (
+	"github.com/goeventstore/eventstore/internal/base/linked"
+	"github.com/goeventstore/eventstore/internal/client/admission"
+)
 
 // callQueue has the calls that wait for a connection, in the order of their sequence numbers. It is a linked list, so
 // that removing a call is fast. The lock of the transport guards it.
 type callQueue struct {
 	calls   linked.List[Call]
-	waiting *waitLimit
+	waiting *admission.WaitLimit
 }
 
 func (q *callQueue) first() *Call { return q.calls.First() }
 
 // insert adds a call, or returns false if too many callers are waiting. If must is true, it ignores that limit.
 func (q *callQueue) insert(c *Call, must bool) bool {
-	if !q.waiting.enter(must) {
+	if !q.waiting.Enter(must) {
 		return false
 	}
 	q.calls.AddInOrder(c, &c.inQueue, func(other *Call) bool { return other.sequence > c.sequence })
@@ -23,7 +26,7 @@ func (q *callQueue) insert(c *Call, must bool) bool {
 // remove removes a call from the queue, if it is there.
 func (q *callQueue) remove(c *Call) {
 	if q.calls.Remove(&c.inQueue) {
-		q.waiting.leave()
+		q.waiting.Leave()
 	}
 }
 

@@ -70,7 +70,7 @@ func (s *streams) add(w *Write) {
 	case isFirst:
 		q = s.newQueue(name)
 	case s.disconnected:
-		mayWait := !s.t.FailFast && s.t.waiting.enter(false)
+		mayWait := !s.t.FailFast && s.t.Limits.Waiting.Enter(false)
 		if !mayWait {
 			s.mu.Unlock()
 			w.wake(s.t.cannotWait())
@@ -380,7 +380,7 @@ func (s *streams) countWaiting() {
 		n = max(0, s.appends-s.requests)
 	}
 	if n != s.counted {
-		s.t.waiting.n.Add(n - s.counted)
+		s.t.Limits.Waiting.Add(n - s.counted)
 		s.counted = n
 	}
 }

@@ -1,4 +1,4 @@
-package transport
+package admission
 
 import (
 	"context"
@@ -12,7 +12,7 @@ import (
 // are free, taking some costs one atomic operation. Otherwise callers wait in a FIFO queue.
 type limiter struct {
 	max         int64
-	waitLimit   *waitLimit
+	waitLimit   *WaitLimit
 	used        atomic.Int64
 	waiterCount atomic.Int64 // len(waiters) + len(drainers), readable without the lock
 
@@ -29,15 +29,15 @@ type waiter struct {
 	link  linked.Link[waiter]
 }
 
-// waitLimit counts the callers that wait for a slot or for a connection, and limits their number.
-type waitLimit struct {
+// WaitLimit counts the callers that wait for a slot or for a connection, and limits their number.
+type WaitLimit struct {
 	max int64 // -1 for any number
 	n   atomic.Int64
 }
 
-// enter counts one more waiting caller, or returns false if too many are waiting. If must is true, it ignores the
+// Enter counts one more waiting caller, or returns false if too many are waiting. If must is true, it ignores the
 // limit.
-func (w *waitLimit) enter(must bool) bool {
+func (w *WaitLimit) Enter(must bool) bool {
 	n := w.n.Add(1)
 	if must || w.max < 0 || n <= w.max {
 		return true
@@ -46,7 +46,11 @@ func (w *waitLimit) enter(must bool) bool {
 	return false
 }
 
-func (w *waitLimit) leave() { w.n.Add(-1) }
+// Leave counts one waiting caller less.
+func (w *WaitLimit) Leave() { w.n.Add(-1) }
+
+// Add changes the number of waiting callers by n, regardless of the limit.
+func (w *WaitLimit) Add(n int64) { w.n.Add(n) }
 
 // acquire takes n slots, and waits for them until ctx is done. If n is larger than max, it takes all slots.
 func (l *limiter) acquire(ctx context.Context, n int64) error {
@@ -68,12 +72,12 @@ func (l *limiter) wait(ctx context.Context, n int64) error {
 		return nil
 	}
 
-	if !l.waitLimit.enter(false) {
+	if !l.waitLimit.Enter(false) {
 		l.waiterCount.Add(-1)
 		l.mu.Unlock()
 		return ErrQueueFull
 	}
-	defer l.waitLimit.leave()
+	defer l.waitLimit.Leave()
 	w := l.push(n)
 	defer l.unused.Put(w)
 	l.mu.Unlock()

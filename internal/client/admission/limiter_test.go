@@ -1,4 +1,4 @@
-package transport
+package admission
 
 import (
 	"context"
@@ -11,7 +11,7 @@ import (
 // Callers cancel at the front, in the middle and at the end of the queue. The others still get their slots in order.
 func TestCallersThatGiveUpLeaveTheQueue(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := &limiter{max: 2, waitLimit: &waitLimit{max: -1}}
+		l := &limiter{max: 2, waitLimit: &WaitLimit{max: -1}}
 		require.True(t, l.tryAcquire(1))
 		cancelable, giveUp := context.WithCancel(t.Context())
 		served := make(chan int, 7) // has room for all callers
@@ -45,7 +45,7 @@ func TestCallersThatGiveUpLeaveTheQueue(t *testing.T) {
 // A caller that cancels just as it gets its slot must not keep the slot.
 func TestGivingUpWhileASlotBecomesFree(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := &limiter{max: 1, waitLimit: &waitLimit{max: -1}}
+		l := &limiter{max: 1, waitLimit: &WaitLimit{max: -1}}
 		for range 100 {
 			require.True(t, l.tryAcquire(1))
 			ctx, giveUp := context.WithCancel(t.Context())
