@@ -129,24 +129,11 @@ type LateFrameInfo struct {
 // of the interfaces listed at [Hook].
 func WithHooks(hooks ...Hook) Option {
 	hooks = slices.Clone(hooks)
-	return option(func(o *options) {
-		for _, h := range hooks {
-			o.hooks.add(h)
-		}
-	})
+	return option(func(o *options) { o.hooks.all = append(o.hooks.all, hooks...) })
 }
 
 type hooks struct {
-	traceCall    []TraceCall
-	onDial       []OnDial
-	onConnect    []OnConnect
-	onDisconnect []OnDisconnect
-	onCallStart  []OnCallStart
-	onCallEnd    []OnCallEnd
-	onHeartbeat  []OnHeartbeat
-	onRetry      []OnRetry
-	onLateFrame  []OnLateFrame
-	err          error // set if WithHooks got a value that implements no hook interface
+	all []Hook
 
 	// The goroutines that notice heartbeats, retries and late frames must not block. So they send a notification to
 	// this channel, and a separate goroutine calls the hooks.
@@ -158,28 +145,24 @@ type hooks struct {
 // maxQueuedInfos is how many notifications can wait for slow hooks before further notifications are dropped.
 const maxQueuedInfos = 1024
 
-func (h *hooks) add(hook Hook) {
-	ok := false
-	ok = add(&h.traceCall, hook) || ok
-	ok = add(&h.onDial, hook) || ok
-	ok = add(&h.onConnect, hook) || ok
-	ok = add(&h.onDisconnect, hook) || ok
-	ok = add(&h.onCallStart, hook) || ok
-	ok = add(&h.onCallEnd, hook) || ok
-	ok = add(&h.onHeartbeat, hook) || ok
-	ok = add(&h.onRetry, hook) || ok
-	ok = add(&h.onLateFrame, hook) || ok
-	if !ok {
-		h.err = argument("WithHooks: %T implements none of the hook interfaces", hook)
+// check returns an error for the last value that implements no hook interface.
+func (h *hooks) check() error {
+	for _, hook := range slices.Backward(h.all) {
+		switch hook.(type) {
+		case TraceCall, OnDial, OnConnect, OnDisconnect, OnCallStart, OnCallEnd, OnHeartbeat, OnRetry, OnLateFrame:
+		default:
+			return argument("WithHooks: %T implements none of the hook interfaces", hook)
+		}
 	}
+	return nil
 }
 
-func add[T any](to *[]T, hook Hook) bool {
-	t, ok := hook.(T)
-	if ok {
-		*to = append(*to, t)
-	}
-	return ok
+// has reports whether any hook implements H.
+func (h *hooks) has[H any]() bool {
+	return slices.ContainsFunc(h.all, func(hook Hook) bool {
+		_, ok := hook.(H)
+		return ok
+	})
 }
 
 // observer returns the callbacks through which the transport invokes the hooks. Those that run often, such as for every
@@ -187,30 +170,30 @@ func add[T any](to *[]T, hook Hook) bool {
 func (h *hooks) observer(tls bool) transport.Observer {
 	var o transport.Observer
 	o.Dialed = func(addr string, took time.Duration, err error) {
-		notify(h.onDial, OnDial.OnDial, DialInfo{Addr: addr, TLS: tls, Took: took, Err: err})
+		h.notify(OnDial.OnDial, DialInfo{Addr: addr, TLS: tls, Took: took, Err: err})
 	}
-	o.Connected = func(addr string) { notify(h.onConnect, OnConnect.OnConnect, ConnectInfo{Addr: addr}) }
+	o.Connected = func(addr string) { h.notify(OnConnect.OnConnect, ConnectInfo{Addr: addr}) }
 	o.Disconnected = func(addr string, err error) {
-		notify(h.onDisconnect, OnDisconnect.OnDisconnect, DisconnectInfo{Addr: addr, Err: err})
+		h.notify(OnDisconnect.OnDisconnect, DisconnectInfo{Addr: addr, Err: err})
 	}
 
-	if len(h.traceCall)+len(h.onCallStart)+len(h.onCallEnd) > 0 {
+	if h.has[TraceCall]() || h.has[OnCallStart]() || h.has[OnCallEnd]() {
 		o.CallStarted = h.callStarted
 		o.CallEnded = h.callEnded
 	}
-	if len(h.onHeartbeat) > 0 {
+	if h.has[OnHeartbeat]() {
 		o.Heartbeat = func(addr string, roundTrip time.Duration) {
-			h.queue(h.onHeartbeat, OnHeartbeat.OnHeartbeat, HeartbeatInfo{Addr: addr, RoundTrip: roundTrip})
+			h.queue(OnHeartbeat.OnHeartbeat, HeartbeatInfo{Addr: addr, RoundTrip: roundTrip})
 		}
 	}
-	if len(h.onRetry) > 0 {
+	if h.has[OnRetry]() {
 		o.Retried = func(command messages.Command, attempts int, after time.Duration, err error) {
-			h.queue(h.onRetry, OnRetry.OnRetry, RetryInfo{Command: command, Attempt: attempts, After: after, Err: err})
+			h.queue(OnRetry.OnRetry, RetryInfo{Command: command, Attempt: attempts, After: after, Err: err})
 		}
 	}
-	if len(h.onLateFrame) > 0 {
+	if h.has[OnLateFrame]() {
 		o.Late = func(addr string, command messages.Command, size int) {
-			h.queue(h.onLateFrame, OnLateFrame.OnLateFrame, LateFrameInfo{Addr: addr, Command: command, Bytes: size})
+			h.queue(OnLateFrame.OnLateFrame, LateFrameInfo{Addr: addr, Command: command, Bytes: size})
 		}
 	}
 
@@ -229,14 +212,14 @@ func streamOf(r messages.Request) string {
 
 func (h *hooks) callStarted(ctx context.Context, r messages.Request) context.Context {
 	info := CallStartInfo{Command: r.Command(), Stream: streamOf(r)}
-	for _, hook := range h.traceCall {
-		if traced := hook.TraceCallStart(ctx, info); traced != nil {
-			ctx = traced //nolint:fatcontext // each tracer adds to the context of the one before
+	for _, hook := range h.all {
+		if tracer, ok := hook.(TraceCall); ok {
+			if traced := tracer.TraceCallStart(ctx, info); traced != nil {
+				ctx = traced //nolint:fatcontext // each tracer adds to the context of the one before
+			}
 		}
 	}
-	for _, hook := range h.onCallStart {
-		hook.OnCallStart(info)
-	}
+	h.notify(OnCallStart.OnCallStart, info)
 	return ctx
 }
 
@@ -251,25 +234,27 @@ func (h *hooks) callEnded(ctx context.Context, r messages.Request, end transport
 		Took:     end.Took,
 		Err:      end.Err,
 	}
-	for _, hook := range h.onCallEnd {
-		hook.OnCallEnd(info)
-	}
-	for _, hook := range slices.Backward(h.traceCall) {
-		hook.TraceCallEnd(ctx, info)
+	h.notify(OnCallEnd.OnCallEnd, info)
+	for _, hook := range slices.Backward(h.all) {
+		if tracer, ok := hook.(TraceCall); ok {
+			tracer.TraceCallEnd(ctx, info)
+		}
 	}
 }
 
-// notify calls a method of each hook.
-func notify[H, I any](hooks []H, method func(H, I), info I) {
-	for _, hook := range hooks {
-		method(hook, info)
+// notify calls a method of each hook that implements H.
+func (h *hooks) notify[H, I any](method func(H, I), info I) {
+	for _, hook := range h.all {
+		if hook, ok := hook.(H); ok {
+			method(hook, info)
+		}
 	}
 }
 
 // queue leaves a call of notify to the goroutine that calls the hooks, or drops it if the queue is full.
-func (h *hooks) queue[H, I any](hooks []H, method func(H, I), info I) {
+func (h *hooks) queue[H, I any](method func(H, I), info I) {
 	select {
-	case h.queued <- func() { notify(hooks, method, info) }:
+	case h.queued <- func() { h.notify(method, info) }:
 	default:
 	}
 }

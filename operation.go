@@ -138,14 +138,17 @@ func stepOf(m *messages.Append, credentials []byte) callOptions {
 }
 
 // fail returns err as the error of the operation, or nil for nil.
-func (op *operation) fail(err error) error {
+func (op *operation) fail(err error) error { return errorOf(op.name, op.stream, err) }
+
+// errorOf returns err as the error of the operation with the given name and stream, or nil for nil.
+func errorOf(name, stream string, err error) error {
 	if err == nil {
 		return nil
 	}
 
 	named := asOpError(err)
-	named.Op = op.name
-	named.Stream = op.stream
+	named.Op = name
+	named.Stream = stream
 	return named
 }
 
