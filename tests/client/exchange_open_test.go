@@ -46,6 +46,25 @@ func TestOpenFollowsNotHandledAndLosses(t *testing.T) {
 	})
 }
 
+func TestOpenEndsAtMaxAttempts(t *testing.T) {
+	play(t, func(p *scripted.Peer) {
+		alive(p, func(f messages.Frame) bool {
+			if f.Command == messages.SubscribeToStream {
+				p.SendRequest(f.ID, messages.Of(messages.NotHandled, &pb.NotHandled{Reason: pb.NotHandled_TooBusy.Enum()}))
+			}
+			return true
+		})
+	}, func(t *testing.T, c *eventstore.Client) {
+		_, err := private.Session(c).Open(t.Context(), subscribe, window)
+
+		require.ErrorIs(t, err, eventstore.ErrRetriesExhausted)
+		require.ErrorIs(t, err, eventstore.ErrBusy)
+		var op *eventstore.OpError
+		require.ErrorAs(t, err, &op)
+		require.Equal(t, 3, op.Attempts)
+	}, eventstore.WithMaxAttempts(3))
+}
+
 func TestOpenDoesNotRepeatUnsafeRequests(t *testing.T) {
 	play(t, func(p *scripted.Peer) {
 		if p.Number > 1 {
