@@ -1,29 +1,27 @@
-package transport
+package throttle
 
 import (
 	"context"
 	"log/slog"
 	"time"
-
-	"github.com/goeventstore/eventstore/internal/base/throttle"
 )
 
 // recordsAMinute is how many log records with the same message the default logger writes per minute.
 const recordsAMinute = 10
 
-// DefaultLogger returns the logger of a client without WithLogger. It forwards warnings and errors to the current
+// DefaultLogger returns the logger for a program that has not chosen one. It forwards warnings and errors to the current
 // slog.Default, but at most recordsAMinute records per minute for each message. The next forwarded record has the
 // attribute "dropped" with the number of suppressed records.
 func DefaultLogger() *slog.Logger {
 	return slog.New(&defaultHandler{
-		limit:   throttle.NewLimiter(recordsAMinute, time.Minute),
+		limit:   NewLimiter(recordsAMinute, time.Minute),
 		handler: func() slog.Handler { return slog.Default().Handler() },
 	})
 }
 
 // defaultHandler forwards warnings and errors to the handler of slog.Default, at a limited rate for each message.
 type defaultHandler struct {
-	limit   *throttle.Limiter
+	limit   *Limiter
 	handler func() slog.Handler
 }
 
