@@ -9,9 +9,9 @@ import (
 // recordsAMinute is how many log records with the same message the default logger writes per minute.
 const recordsAMinute = 10
 
-// DefaultLogger returns the logger for a program that has not chosen one. It forwards warnings and errors to the current
-// slog.Default, but at most recordsAMinute records per minute for each message. The next forwarded record has the
-// attribute "dropped" with the number of suppressed records.
+// DefaultLogger returns the logger for a program that has not chosen one. It forwards warnings and errors to the
+// current slog.Default, but at most recordsAMinute records per minute for each message. The next forwarded record has
+// the attribute "dropped" with the number of suppressed records.
 func DefaultLogger() *slog.Logger {
 	return slog.New(&defaultHandler{
 		limit:   NewLimiter(recordsAMinute, time.Minute),

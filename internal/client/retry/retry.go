@@ -14,8 +14,8 @@ type Policy struct {
 	Backoff     func() backoff.BackOff // returns a new sequence of delays
 }
 
-// Budget is what one call has used of its retries. The zero value is that of a new call, and gets its sequence of delays
-// when it first needs one.
+// Budget is what one call has used of its retries. The zero value is that of a new call, and gets its sequence of
+// delays when it first needs one.
 type Budget struct {
 	failures int
 	delays   backoff.BackOff
