@@ -9,6 +9,7 @@ import (
 	"sync"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/app/engine"
 )
 
 // location is a stream in a storage that can have metadata, which is a clientStorage or a joined.
@@ -40,14 +41,9 @@ type locator struct {
 
 type locatorKey struct{}
 
-// pageReader is a Storage, or the engine.Streams around one.
-type pageReader interface {
-	ReadPage(ctx context.Context, stream string, from int64, count int) (eventstore.Page, error)
-}
-
 // locate reads the first event of a stream, and returns the locations that the read has reached, in that order. A
 // joined is followed by the locations in its new storage, and then by those in its old storage.
-func locate(ctx context.Context, storage pageReader, stream string) (eventstore.Page, []location, error) {
+func locate(ctx context.Context, storage engine.Storage, stream string) (eventstore.Page, []location, error) {
 	l := &locator{stream: stream}
 	page, err := storage.ReadPage(context.WithValue(ctx, locatorKey{}, l), stream, 0, 1)
 

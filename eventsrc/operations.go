@@ -26,10 +26,6 @@ type Decision[V any] struct {
 	Reason error // set if Kind is Rejected
 }
 
-func unchanged[V any]() Decision[V] { return Decision[V]{Kind: Unchanged} }
-
-func rejected[V any](reason error) Decision[V] { return Decision[V]{Kind: Rejected, Reason: reason} }
-
 // Put returns an operation that stores value, replacing any existing one.
 func Put[V any](value V) ValueOperation[V] {
 	return func(now State[V]) Decision[V] {
@@ -47,7 +43,7 @@ func Modify[V any](change func(V) (V, error)) ValueOperation[V] {
 	return ValueOperation[V](func(now State[V]) Decision[V] {
 		value, err := change(now.Value)
 		if err != nil {
-			return rejected[V](err)
+			return Decision[V]{Kind: Rejected, Reason: err}
 		}
 		return Decision[V]{Kind: Updated, Value: value}
 	}).IfExists()
@@ -62,7 +58,7 @@ func Delete[V any]() ValueOperation[V] {
 func (o ValueOperation[V]) IfExists() ValueOperation[V] {
 	return func(now State[V]) Decision[V] {
 		if now.Status != StatusValue {
-			return unchanged[V]()
+			return Decision[V]{Kind: Unchanged}
 		}
 		return o(now)
 	}
@@ -72,7 +68,7 @@ func (o ValueOperation[V]) IfExists() ValueOperation[V] {
 func (o ValueOperation[V]) IfAbsent() ValueOperation[V] {
 	return func(now State[V]) Decision[V] {
 		if now.Status == StatusValue {
-			return unchanged[V]()
+			return Decision[V]{Kind: Unchanged}
 		}
 		return o(now)
 	}
@@ -89,7 +85,7 @@ func (o ValueOperation[V]) If(condition func(V) error) ValueOperation[V] {
 func (o ValueOperation[V]) IfState(condition func(State[V]) error) ValueOperation[V] {
 	return func(now State[V]) Decision[V] {
 		if reason := condition(now); reason != nil {
-			return rejected[V](reason)
+			return Decision[V]{Kind: Rejected, Reason: reason}
 		}
 		return o(now)
 	}
