@@ -32,10 +32,6 @@ type term struct {
 
 var errRunsAlone = invalid("the listener belongs to a saga: call Run of the saga")
 
-func newSharedLease(s *Saga) *sharedLease {
-	return &sharedLease{saga: s, changed: make(chan struct{})}
-}
-
 // lead implements sagalink.Role.Lead.
 func (l *sharedLease) lead(ctx context.Context, lease sagalink.Store) (end func(), _ error) {
 	s := l.saga
@@ -60,7 +56,7 @@ func (l *sharedLease) lead(ctx context.Context, lease sagalink.Store) (end func(
 		l.setTerm(nil)
 		stop()
 		t.members.Wait()
-		s.marks.forget()
+		s.marks.setKnown(false) // another replica may write marks now
 	}, nil
 }
 

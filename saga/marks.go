@@ -86,9 +86,6 @@ func (m *marks) findLast(ctx context.Context, from eventstore.Checkpoint) error 
 	return nil
 }
 
-// forget is called when another replica may write marks.
-func (m *marks) forget() { m.setKnown(false) }
-
 func (m *marks) setKnown(isKnown bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -27,14 +27,14 @@ func TestFailureSeriesGivesUp(t *testing.T) {
 	for _, tt := range tests {
 		synctest.Test(t, func(t *testing.T) {
 			f := failureSeries{logger: slog.New(slog.DiscardHandler), stream: "s"}
-			require.Equal(t, tt.first, f.mayContinue(tt.err), tt.name)
+			require.Equal(t, tt.first, f.policy.ShouldRetry(tt.err), tt.name)
 			f.add(t.Context(), tt.err)
 
 			time.Sleep(time.Hour)
-			require.Equal(t, tt.late, f.mayContinue(tt.err), tt.name)
+			require.Equal(t, tt.late, f.policy.ShouldRetry(tt.err), tt.name)
 
 			f.finish()
-			require.Equal(t, tt.first, f.mayContinue(tt.err), "%s: a success begins a new series", tt.name)
+			require.Equal(t, tt.first, f.policy.ShouldRetry(tt.err), "%s: a success begins a new series", tt.name)
 		})
 	}
 }

@@ -25,9 +25,6 @@ func Now() Moment { return Moment(now.Load()) }
 // BeginCaching must be called before the process caches a key. Until then, events are not examined.
 func BeginCaching() { hasCache.Store(true) }
 
-// IsCaching reports whether BeginCaching was called.
-func IsCaching() bool { return hasCache.Load() }
-
 // maxNoticed limits the memory of noticed to about 3 MB. An event that it has forgotten is only announced once more.
 const maxNoticed = 100_000
 
@@ -50,7 +47,7 @@ func Announce() {
 //
 // Call it for all events of a page before decrypting any, so that a page costs at most one more read of each key.
 func Notice(id [16]byte, metadata []byte) {
-	if len(metadata) > 0 && IsCaching() {
+	if len(metadata) > 0 && hasCache.Load() {
 		notice(id, metadata)
 	}
 }
@@ -78,7 +75,7 @@ type unannouncedKey struct{}
 // Unannounced returns a context for one call of a handler that may never get the event of an erasure, because that goes
 // to another process. With this context, every key that was read before the call is stale.
 func Unannounced(ctx context.Context) context.Context {
-	if !IsCaching() {
+	if !hasCache.Load() {
 		return ctx
 	}
 	return context.WithValue(ctx, unannouncedKey{}, Moment(now.Add(1)))

@@ -40,10 +40,10 @@ type Coordinator[K, J comparable] struct {
 type Step func(ctx context.Context) (wait time.Duration, changed <-chan struct{}, err error)
 
 type worker[J any] struct {
-	job    J
-	finish chan struct{} // closed to ask the worker to stop gracefully
-	cancel context.CancelFunc
-	done   chan struct{} // closed once the worker has exited
+	job         J
+	requestStop func() // asks the worker to stop gracefully; may be called more than once
+	cancel      context.CancelFunc
+	done        chan struct{} // closed once the worker has exited
 }
 
 // NewCoordinator returns a coordinator without workers.
@@ -130,13 +130,14 @@ func (c *Coordinator[K, J]) Assign(ctx context.Context, share K, job J, start fu
 
 func (c *Coordinator[K, J]) start(ctx context.Context, job J, work Work) *worker[J] {
 	ctx, cancel := context.WithCancel(ctx)
-	w := &worker[J]{job: job, finish: make(chan struct{}), cancel: cancel, done: make(chan struct{})}
+	finish := make(chan struct{}) // closed by requestStop
+	w := &worker[J]{job: job, requestStop: sync.OnceFunc(func() { close(finish) }), cancel: cancel, done: make(chan struct{})}
 
 	var finisher sync.WaitGroup
 	finisher.Go(func() {
 		defer cancel()
 		select {
-		case <-w.finish:
+		case <-finish:
 			limited, stop := context.WithTimeout(ctx, work.Limit)
 			defer stop()
 			work.Finish(limited)
@@ -154,10 +155,9 @@ func (c *Coordinator[K, J]) start(ctx context.Context, job J, work Work) *worker
 	return w
 }
 
-func (w *worker[J]) requestStop() {
-	if !isClosed(w.finish) {
-		close(w.finish)
-	}
+// IsRunning reports whether a share has a worker, which may be about to exit.
+func (c *Coordinator[K, J]) IsRunning(share K) bool {
+	return c.workers[share] != nil && !isClosed(c.workers[share].done)
 }
 
 func isClosed(ch chan struct{}) bool {
@@ -167,11 +167,6 @@ func isClosed(ch chan struct{}) bool {
 	default:
 		return false
 	}
-}
-
-// IsRunning reports whether a share has a worker, which may be about to exit.
-func (c *Coordinator[K, J]) IsRunning(share K) bool {
-	return c.workers[share] != nil && !isClosed(c.workers[share].done)
 }
 
 // EndAll tells all workers to stop.
