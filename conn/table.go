@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/goeventstore/eventstore/internal/base/wake"
 	"github.com/goeventstore/eventstore/messages"
 )
 
@@ -282,12 +283,7 @@ func (t *table) expire(k Ticket, now, more time.Duration, written, received int6
 
 // takeAll empties the table and returns each request's Waiter, oldest request first.
 func (t *table) takeAll() []Waiter {
-	var all []entry
-	for e := range t.all() {
-		all = append(all, *e)
-	}
-
-	slices.SortFunc(all, func(a, b entry) int { return cmp.Compare(a.ticket, b.ticket) })
+	all := slices.SortedFunc(t.all(), func(a, b *entry) int { return cmp.Compare(a.ticket, b.ticket) })
 	waiters := make([]Waiter, len(all))
 	for i := range all {
 		waiters[i] = all[i].waiter
@@ -379,7 +375,7 @@ func (c *Conn) start(k Ticket, r messages.Request, credentials []byte, w Waiter,
 	if err != nil {
 		return err
 	}
-	c.out.signal()
+	wake.Up(c.out.wake)
 
 	// Compute the deadline only now that queuing has succeeded. sendTime reuses one clock reading until the next socket
 	// write. After a failure, no write would follow, so a later request would get that old time and expire early.

@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/goeventstore/eventstore/internal/base/wake"
 	"github.com/goeventstore/eventstore/messages"
 )
 
@@ -79,15 +80,7 @@ func (o *outbox) appendPriority(c messages.Command, id messages.ID) {
 	start := len(o.priority)
 	// EndFrame cannot fail, because a frame without a body is never too large.
 	o.priority, _ = messages.EndFrame(messages.AppendFrameStart(o.priority, c, id, nil), start)
-	o.signal()
-}
-
-// signal wakes the write loop. It never blocks.
-func (o *outbox) signal() {
-	select {
-	case o.wake <- struct{}{}:
-	default:
-	}
+	wake.Up(o.wake)
 }
 
 // writeLoop writes queued frames to the socket until the connection terminates. If the server stops reading, it blocks
@@ -154,7 +147,7 @@ func (c *Conn) writeLoop() {
 }
 
 // Flush has the queued requests written. It does not wait for that.
-func (c *Conn) Flush() { c.out.signal() }
+func (c *Conn) Flush() { wake.Up(c.out.wake) }
 
 // closeReasonTimeout is how long the read loop keeps reading after a failed write; see terminateAfterReading.
 const closeReasonTimeout = 100 * time.Millisecond
