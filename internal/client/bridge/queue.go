@@ -5,6 +5,8 @@ import (
 	"io"
 	"sync"
 	"time"
+
+	"github.com/goeventstore/eventstore/internal/base/wake"
 )
 
 // queue is the request body of a bidirectional gRPC call. We add encoded requests, and net/http reads them.
@@ -40,15 +42,7 @@ func (q *queue) add(encode func([]byte) []byte) int {
 	return len(q.added)
 }
 
-func (q *queue) announce() { signal(q.more) }
-
-// signal sends on a channel of capacity 1 without blocking. It does nothing if a signal is already pending.
-func signal(c chan struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
-	}
-}
+func (q *queue) announce() { wake.Up(q.more) }
 
 // Read implements io.Reader.
 func (q *queue) Read(b []byte) (int, error) {
