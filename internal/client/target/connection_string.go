@@ -270,7 +270,10 @@ func (t *Target) connectTo(v string, gossipPort int) error {
 // addHost validates host[:port] and appends it to the addresses of t. It uses the given port if v has none.
 func (t *Target) addHost(v string, port int) error {
 	addr, err := hostPort(v, port)
-	t.appendAddr(addr)
+	if t.Addr != "" {
+		t.Addr += ","
+	}
+	t.Addr += addr
 	return err
 }
 

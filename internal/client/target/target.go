@@ -79,7 +79,8 @@ func parse(s string) (Target, error) {
 
 	hosts := []string{u.Host}
 	if scheme.allowsManyHosts {
-		hosts = strings.Split(seedsOf(s), ",")
+		start, end := hostRange(s)
+		hosts = strings.Split(s[start:end], ",")
 		for i, h := range hosts {
 			one, err := url.Parse("gossip://" + strings.TrimSpace(h))
 			if err != nil {
@@ -147,23 +148,9 @@ func withFirstSeed(s string) string {
 	return s[:start] + strings.TrimSpace(first) + s[end:]
 }
 
-// seedsOf returns the list of hosts of a URL.
-func seedsOf(s string) string {
-	start, end := hostRange(s)
-	if start < 0 {
-		return ""
-	}
-	return s[start:end]
-}
-
-// hostRange returns the start and end offsets of the list of hosts in a URL, or -1 for both if s has no "://".
+// hostRange returns the start and end offsets of the list of hosts in the URL s, which must contain "://".
 func hostRange(s string) (start, end int) {
-	i := strings.Index(s, "://")
-	if i < 0 {
-		return -1, -1
-	}
-
-	start = i + 3
+	start = strings.Index(s, "://") + len("://")
 	end = start + endOfHosts(s[start:])
 	if n := strings.LastIndexByte(s[start:end], '@'); n >= 0 {
 		start += n + 1
@@ -177,13 +164,6 @@ func endOfHosts(s string) int {
 		return n
 	}
 	return len(s)
-}
-
-func (t *Target) appendAddr(addr string) {
-	if t.Addr != "" {
-		t.Addr += ","
-	}
-	t.Addr += addr
 }
 
 // hostPort validates host[:port] and returns it as host:port. It uses the given port if s has none.
