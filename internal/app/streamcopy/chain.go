@@ -6,6 +6,7 @@ import (
 
 	"github.com/goeventstore/eventstore/conn"
 	"github.com/goeventstore/eventstore/internal/base/pause"
+	"github.com/goeventstore/eventstore/internal/base/wake"
 	"github.com/goeventstore/eventstore/internal/client/transport"
 	"github.com/goeventstore/eventstore/internal/protocol/tcpext"
 	"github.com/goeventstore/eventstore/messages"
@@ -107,10 +108,7 @@ func (l *chainLink) End(error) {
 	}
 
 	l.done.Store(true)
-	select {
-	case l.chain.changed <- struct{}{}:
-	default:
-	}
+	wake.Up(l.chain.changed)
 }
 
 // Unsent implements conn.Patient. The connection is closed if the server reads nothing.

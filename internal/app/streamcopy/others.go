@@ -104,10 +104,8 @@ func (o Others) projection(stream string) (p projection) {
 
 // CategoryRule returns how $by_category finds the category in the name of a stream.
 func (o Others) CategoryRule() string {
-	if rule := strings.Join(strings.Fields(o.projection(ByCategory).Query), " "); rule != "" {
-		return rule
-	}
-	return "first -"
+	rule := strings.Join(strings.Fields(o.projection(ByCategory).Query), " ")
+	return cmp.Or(rule, "first -")
 }
 
 // noteLeftBehind tells the user what the copy leaves behind, such as users, projections and server settings.

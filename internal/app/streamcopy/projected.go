@@ -161,13 +161,9 @@ func (t *ServerSink) awaitProtections(ctx context.Context, p *Plan, since time.T
 // short: applications may be paused until we finish, and some of those streams never appear.
 const projectionTimeout = 2 * time.Second
 
-func (t *ServerSink) pendingProtections() (list []*protection) {
-	for _, o := range t.protections {
-		if !o.completed {
-			list = append(list, o)
-		}
-	}
-	return list
+func (t *ServerSink) pendingProtections() []*protection {
+	all := slices.Collect(maps.Values(t.protections))
+	return slices.DeleteFunc(all, func(o *protection) bool { return o.completed })
 }
 
 // protect copies the ACLs and other metadata of server-generated streams to the target. Call it repeatedly until those

@@ -292,12 +292,8 @@ func (p *Plan) prepare(ctx context.Context) error {
 
 // stopped reports whether a problem has been found that forbids further writes.
 func (p *Plan) stopped() bool {
-	for _, s := range p.Round {
-		if s.Err != nil {
-			return !p.InUse || len(p.rejections) > 0
-		}
-	}
-	return len(p.rejections) > 0
+	hasFailedStream := slices.ContainsFunc(p.Round, (*Stream).failed)
+	return len(p.rejections) > 0 || hasFailedStream && !p.InUse
 }
 
 // count adds to the report how many events we are about to copy, and how many the target already has.
