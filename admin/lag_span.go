@@ -2,7 +2,6 @@ package admin
 
 import (
 	"context"
-	"strings"
 	"time"
 
 	"github.com/goeventstore/eventstore"
@@ -88,7 +87,7 @@ func (m *measurement) spanOfAll(ctx context.Context, from, end eventstore.Checkp
 		Until:   m.reader.scanUntil,
 		Options: m.reader.readOptions(),
 		Keep: func(e *eventstore.Event) bool {
-			if isOfGroupOnAll(e.Stream) {
+			if groupconfig.IsOfGroupOnAll(e.Stream) {
 				return false
 			}
 			times = append(times, e.Created)
@@ -124,17 +123,10 @@ func (m *measurement) newest(ctx context.Context, end eventstore.Checkpoint, n i
 	last, _ := end.Position()
 	page, _ := c.ReadPage(ctx, m.Stream, eventstore.AtPosition(last), int(min(count, eventstore.MaxPageSize)), opts...)
 	for _, e := range page.Events {
-		if n > 0 && !isOfGroupOnAll(e.Original().Stream) {
+		if n > 0 && !groupconfig.IsOfGroupOnAll(e.Original().Stream) {
 			from = eventstore.AtPosition(e.Position)
 			n--
 		}
 	}
 	return from
-}
-
-// isOfGroupOnAll reports whether a stream stores the checkpoints or parked messages of a group on $all. Groups on $all
-// never receive the events of such streams.
-func isOfGroupOnAll(stream string) bool {
-	return strings.HasPrefix(stream, groupconfig.Prefix+eventstore.AllStreams+"::") &&
-		(strings.HasSuffix(stream, groupconfig.CheckpointSuffix) || strings.HasSuffix(stream, groupconfig.ParkedSuffix))
 }

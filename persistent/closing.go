@@ -112,11 +112,6 @@ func (s *Subscription) end(ctx context.Context, err error) error {
 	return endErr
 }
 
-// isContextError reports whether err only says that ctx is done, which does not end a subscription.
-func isContextError(ctx context.Context, err error) bool {
-	return ctx.Err() != nil && errors.Is(err, ctx.Err())
-}
-
 // endError returns why the subscription has ended, or nil if it has not.
 func (s *Subscription) endError() error {
 	s.mu.Lock()

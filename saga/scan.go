@@ -3,7 +3,6 @@ package saga
 import (
 	"context"
 	"log/slog"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -32,17 +31,10 @@ func startScan(ctx context.Context, d *deadline, from, until eventstore.Checkpoi
 	s := &scan{deadline: d, until: until, seen: make(map[string]bool)}
 	s.reached.Store(&from)
 
-	ctx, cancel := context.WithCancel(ctx)
-	var running sync.WaitGroup
-	running.Go(func() {
+	s.stop = parallel.Start(ctx, func(ctx context.Context) {
 		s.run(ctx)
 		onFinish()
 	})
-
-	s.stop = func() {
-		cancel()
-		running.Wait()
-	}
 	return s
 }
 

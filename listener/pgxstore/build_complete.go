@@ -6,12 +6,12 @@ import (
 	"fmt"
 	"hash/maphash"
 	"log/slog"
-	"sync"
 	"time"
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/app/sqlerr"
 	"github.com/goeventstore/eventstore/internal/base/oneline"
+	"github.com/goeventstore/eventstore/internal/base/parallel"
 	"github.com/goeventstore/eventstore/internal/base/pause"
 	"github.com/goeventstore/eventstore/listener"
 	"github.com/goeventstore/eventstore/listener/internal/errkind"
@@ -124,14 +124,11 @@ func (b *build) claim(ctx context.Context, condition string) (isClaimed bool, _ 
 
 // checkAsClaimed makes the check while it renews its claim, and records a success.
 func (b *build) checkAsClaimed(ctx context.Context) error {
-	renewing, stop := context.WithCancel(ctx)
-	var renewer sync.WaitGroup
-	renewer.Go(func() {
+	stop := parallel.Start(ctx, func(renewing context.Context) {
 		for pause.For(renewing, claimTime/3) == nil {
 			_, _ = b.claim(ctx, `true`) // after a failure, another process may check too
 		}
 	})
-	defer renewer.Wait()
 	defer stop()
 
 	if err := b.checkEvents(ctx); err != nil {

@@ -3,9 +3,9 @@ package pgxstore
 import (
 	"context"
 	"log/slog"
-	"sync"
 	"time"
 
+	"github.com/goeventstore/eventstore/internal/base/parallel"
 	"github.com/goeventstore/eventstore/internal/base/pause"
 )
 
@@ -17,14 +17,11 @@ const (
 
 // keepUp runs beside the listener until ctx is done. It returns an error only if the build must never be served.
 func (b *build) keepUp(ctx context.Context) error {
-	marking, stop := context.WithCancel(ctx)
-	var marker sync.WaitGroup
-	marker.Go(func() {
+	stop := parallel.Start(ctx, func(marking context.Context) {
 		for ; marking.Err() == nil; _ = pause.For(marking, usedEvery) {
 			b.markUsed(marking)
 		}
 	})
-	defer marker.Wait()
 	defer stop()
 
 	// This completes a new build even if nobody asks for it. The listener itself reports why it does not catch up.

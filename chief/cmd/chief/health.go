@@ -10,6 +10,7 @@ import (
 	"google.golang.org/grpc/health/grpc_health_v1"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/base/parallel"
 )
 
 // The readiness check pings the event store every pingInterval. A ping that takes longer than pingTimeout fails.
@@ -37,7 +38,7 @@ func watchHealth(ctx context.Context, client *eventstore.Client, state *health.S
 	}
 
 	check(ctx)
-	return inBackground(ctx, func(ctx context.Context) {
+	return parallel.Start(ctx, func(ctx context.Context) {
 		ticker := time.NewTicker(pingInterval)
 		defer ticker.Stop()
 		for {

@@ -9,6 +9,7 @@ import (
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/chief"
 	"github.com/goeventstore/eventstore/chief/readside"
+	"github.com/goeventstore/eventstore/internal/base/parallel"
 )
 
 // readSides runs the configured read sides, and owns the connections to their read handlers.
@@ -84,7 +85,7 @@ func (r *readSides) start(ctx context.Context, failed chan<- error) (stop func()
 		return func() error { return nil }
 	}
 
-	stopRunning := inBackground(ctx, func(ctx context.Context) {
+	stopRunning := parallel.Start(ctx, func(ctx context.Context) {
 		if err := r.Run(ctx); err != nil {
 			failed <- err
 		}

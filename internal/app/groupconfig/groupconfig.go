@@ -31,6 +31,13 @@ const (
 	WhereSuffix      = "-where"  // names a fourth stream, where workers record their filter
 )
 
+// IsOfGroupOnAll reports whether a stream stores the checkpoints or parked messages of a group on $all. Groups on $all
+// never receive the events of such streams.
+func IsOfGroupOnAll(stream string) bool {
+	return strings.HasPrefix(stream, Prefix+eventstore.AllStreams+"::") &&
+		(strings.HasSuffix(stream, CheckpointSuffix) || strings.HasSuffix(stream, ParkedSuffix))
+}
+
 // CheckpointStream returns the name of the stream with the checkpoints of a group.
 func CheckpointStream(stream, name string) string {
 	return Prefix + stream + "::" + name + CheckpointSuffix

@@ -1,4 +1,4 @@
-// Package parallel calls a function for many items with a limited number of goroutines.
+// Package parallel runs functions in goroutines that their caller waits for.
 package parallel
 
 import (
@@ -40,4 +40,18 @@ func Range(ctx context.Context, workers, n int, f func(context.Context, int) err
 // Each is Range for the items of a slice.
 func Each[T any](ctx context.Context, workers int, items []T, f func(context.Context, T) error) error {
 	return Range(ctx, workers, len(items), func(ctx context.Context, i int) error { return f(ctx, items[i]) })
+}
+
+// Start calls each function in a goroutine. stop cancels their context, and waits until they have returned.
+func Start(ctx context.Context, functions ...func(context.Context)) (stop func()) {
+	ctx, cancel := context.WithCancel(ctx)
+	var running sync.WaitGroup
+	for _, f := range functions {
+		running.Go(func() { f(ctx) })
+	}
+
+	return func() {
+		cancel()
+		running.Wait()
+	}
 }

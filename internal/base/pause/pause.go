@@ -55,6 +55,11 @@ func ContextError(ctx context.Context, last error) error {
 	return err
 }
 
+// IsContextError reports whether ctx is done and err says so.
+func IsContextError(ctx context.Context, err error) bool {
+	return ctx.Err() != nil && errors.Is(err, ctx.Err())
+}
+
 // Doubling returns an unlimited exponential backoff that starts at first and doubles up to longest. Each delay has up
 // to 50% jitter, so that many clients do not retry at the same moment.
 func Doubling(first, longest time.Duration) backoff.BackOff {

@@ -7,6 +7,7 @@ import (
 
 	"github.com/goeventstore/eventstore/conn"
 	"github.com/goeventstore/eventstore/internal/base/pause"
+	"github.com/goeventstore/eventstore/internal/base/wake"
 	"github.com/goeventstore/eventstore/internal/client/node"
 	"github.com/goeventstore/eventstore/internal/client/retry"
 	"github.com/goeventstore/eventstore/messages"
@@ -162,13 +163,13 @@ func (x *Exchange) firstError() error {
 		if x.in.commands[0] == messages.NotHandled {
 			return node.NotHandledError(x.in.body(0))
 		}
-		x.signal() // we consumed the wake-up signal, so restore it for Recv
+		wake.Up(x.arrived) // we consumed the wake-up signal, so restore it for Recv
 		return nil
 	}
 
 	if err := x.Err(); errors.Is(err, conn.ErrLost) {
 		return err
 	}
-	x.signal()
+	wake.Up(x.arrived)
 	return nil
 }

@@ -5,6 +5,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/goeventstore/eventstore/internal/base/wake"
 	"github.com/goeventstore/eventstore/listener/internal/problems"
 	"github.com/goeventstore/eventstore/listener/internal/progress"
 	"github.com/goeventstore/eventstore/listener/internal/settings"
@@ -47,10 +48,7 @@ func (w *waitReporter) recordOwner(owner string, until time.Time) {
 	w.left = time.Until(until)
 	w.mu.Unlock()
 
-	select {
-	case w.changed <- struct{}{}:
-	default:
-	}
+	wake.Up(w.changed)
 }
 
 // recordFree records that, according to the store, nobody holds the lease. It remembers when we first heard so, to tell

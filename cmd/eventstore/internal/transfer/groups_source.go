@@ -78,13 +78,6 @@ type sourceStream struct {
 	err        error               // why the stream cannot be read
 }
 
-// isHidden reports whether a stream's events are left out of $all. That is the case for the checkpoints and parked
-// messages of consumer groups that subscribe to $all.
-func isHidden(name string) bool {
-	return strings.HasPrefix(name, groupconfig.Prefix+groupKey(eventstore.AllStreams, "")) &&
-		(strings.HasSuffix(name, groupconfig.CheckpointSuffix) || strings.HasSuffix(name, groupconfig.ParkedSuffix))
-}
-
 var listStreams = []string{groupconfig.Stream, groupconfig.StreamOfAll}
 
 func (f *serverSource) groupStream(name string) *sourceStream {
@@ -130,7 +123,7 @@ func (f *serverSource) readHidden(ctx context.Context, p *plan) error {
 			stored, err = groupconfig.Decode(last[i].Event)
 		}
 		for _, g := range stored {
-			if key := groupKey(g.Stream, g.Name); p.Select.HasGroupsOf(g.Stream) && isHidden(groupStream(key, groupconfig.CheckpointSuffix)) {
+			if key := groupKey(g.Stream, g.Name); p.Select.HasGroupsOf(g.Stream) && groupconfig.IsOfGroupOnAll(groupStream(key, groupconfig.CheckpointSuffix)) {
 				keys = append(keys, key)
 				f.groupStream(groupStream(key, groupconfig.CheckpointSuffix))
 				f.groupStream(groupStream(key, groupconfig.ParkedSuffix))
@@ -170,7 +163,7 @@ func (f *serverSource) recordGroupEvent(p *plan, r *eventstore.ResolvedEvent) er
 	switch {
 	case slices.Contains(listStreams, r.Event.Stream):
 		return f.listGroups(p, r)
-	case slices.Contains(listStreams, name), isHidden(name):
+	case slices.Contains(listStreams, name), groupconfig.IsOfGroupOnAll(name):
 	case p.wantsParked(name):
 		f.groupStream(name).add(r.Event, isMetadata)
 	default:
@@ -233,7 +226,7 @@ func (f *serverSource) collectGroups(ctx context.Context, p *plan) error {
 	}
 
 	for _, name := range slices.Sorted(maps.Keys(f.streams)) {
-		if s := f.streams[name]; !owned[name] && !isHidden(name) && s.FirstByRules() <= s.Last {
+		if s := f.streams[name]; !owned[name] && !groupconfig.IsOfGroupOnAll(name) && s.FirstByRules() <= s.Last {
 			p.noteOrphan(name)
 		}
 	}
@@ -290,7 +283,7 @@ func (f *serverSource) newGroup(p *plan, list string, l *listedGroup) *group {
 	name := groupStream(g.key(), groupconfig.CheckpointSuffix)
 	s := f.streams[name]
 	switch last, read := f.listsRead[list]; {
-	case !isHidden(name):
+	case !groupconfig.IsOfGroupOnAll(name):
 	case !read:
 		g.fail(fmt.Errorf("read its checkpoint: %w; connect to the source as an admin", eventstore.ErrAccessDenied))
 	case l.number > last:
@@ -307,7 +300,7 @@ func (f *serverSource) newGroup(p *plan, list string, l *listedGroup) *group {
 	if s == nil || s.checkpoint == "" {
 		return g
 	}
-	if !isHidden(name) && s.FirstByRules() > s.Last { // the checkpoint's stream was truncated or deleted
+	if !groupconfig.IsOfGroupOnAll(name) && s.FirstByRules() > s.Last { // the checkpoint's stream was truncated or deleted
 		return g
 	}
 
