@@ -51,7 +51,8 @@ type (
 	// OnHeartbeat is called when the server has replied to a heartbeat of the client, which happens only over TCP.
 	OnHeartbeat interface{ OnHeartbeat(info HeartbeatInfo) }
 	// OnRetry is called when a call is resent after a timeout, a lost connection or a server's refusal to handle it,
-	// but not when it is resent with new credentials. It runs asynchronously, so the call may have ended by then.
+	// but not when it is resent with new credentials. It is not called for a subscription, nor for a delete or an
+	// AppendStreams that is resent after a lost reply. It runs asynchronously, so the call may have ended by then.
 	OnRetry interface{ OnRetry(info RetryInfo) }
 	// OnLateFrame is called when a reply arrives after its call has ended.
 	OnLateFrame interface{ OnLateFrame(info LateFrameInfo) }

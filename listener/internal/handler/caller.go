@@ -24,6 +24,9 @@ type Caller struct {
 	cloner eventcopy.Cloner
 }
 
+// NewCaller returns a caller of h.
+func NewCaller(h Handler) *Caller { return &Caller{Handler: h} }
+
 // Call calls the handler once: with all events if it takes batches, and otherwise with the first. It returns how many
 // it has handled. tx is the open transaction, or nil. The error is that of Do.
 //

@@ -20,7 +20,7 @@ func (r *Runner) NewPatch(h handler.Handler, beforeRetry func(ctx context.Contex
 		beforeRetry(ctx, wait)
 		return nil
 	}
-	to := &plainSink{sinks: r.sinks, caller: &handler.Caller{Handler: h}}
+	to := &plainSink{sinks: r.sinks, caller: handler.NewCaller(h)}
 	return &Job{step{retrier: &r.retrier, sink: to, stepHooks: stepHooks{saveEarlier: saveEarlier}, mustNotSkip: true}}
 }
 
@@ -34,7 +34,7 @@ func (r *Runner) NewReplay() (*Job, error) {
 // handler has succeeded. A transaction stores that position.
 func (j *Job) Handle(ctx context.Context, after eventstore.Checkpoint, e eventstore.ResolvedEvent) (history.Point, bool, error) {
 	s := j.blank
-	s.after = after
+	s.before.At = after
 	s.events = []eventstore.ResolvedEvent{e}
 	err := s.do(ctx, ctx)
 	return s.result.point, s.result.handled > 0, err

@@ -19,8 +19,9 @@ import (
 	"github.com/goeventstore/eventstore/subscription"
 )
 
-// session is the work of a runner during one subscription. Its fields belong to the goroutine of run. The watchers read
-// only those that no longer change, and call interrupt.
+// session is the work of a runner during one subscription. Its fields belong to the goroutine of run, except that
+// reader and pastEnd belong to whichever goroutine receives events. The watchers read only fields that no longer
+// change, and call interrupt.
 type session struct {
 	*Runner
 	store       settings.Store // the lease, if there are leases
@@ -138,15 +139,7 @@ func (s *session) expected() states.Expected {
 }
 
 func (s *session) newStep(events []eventstore.ResolvedEvent) step {
-	return step{
-		retrier:   &s.retrier,
-		sink:      s.sink,
-		heldQueue: s.heldQueue,
-		layout:    s.layout,
-		where:     s.where,
-		after:     s.position(),
-		events:    events,
-	}
+	return step{retrier: &s.retrier, sink: s.sink, heldQueue: s.heldQueue, before: s.expected(), events: events}
 }
 
 // reportNotice records whether the subscription is caught up, and passes its notice to the program's callbacks.
