@@ -8,6 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/cenkalti/backoff/v4"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
@@ -96,6 +97,29 @@ func TestADeadlineDuringATransactionIsTheEndOfRun(t *testing.T) {
 }
 
 // Pause waits for the handler, whose context does not end. No other event of the transaction is handled.
+func TestAPauseEndsRetriesWithoutADelay(t *testing.T) {
+	for _, parallel := range []int{0, 4} {
+		bubble(t, func(t *testing.T, _ *eventstoretest.Server, c *eventstore.Client) {
+			write(t, c, 0, 1)
+			cfg := listener.Config{Stream: "s", Parallel: parallel, Backoff: func() backoff.BackOff { return &backoff.ZeroBackOff{} }}
+			l, err := listener.New(c, cfg, func(context.Context, eventstore.ResolvedEvent) error {
+				time.Sleep(time.Second)
+				return errors.New("broken")
+			})
+			require.NoError(t, err)
+			stop := start(t, l)
+			time.Sleep(10 * time.Second)
+
+			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+			defer cancel()
+			at, err := l.Pause(ctx)
+			require.NoError(t, err, "Parallel is %d", parallel)
+			require.Equal(t, eventstore.Start, at)
+			require.NoError(t, stop())
+		})
+	}
+}
+
 func TestPauseWaitsForTheEventUnderWay(t *testing.T) {
 	bubble(t, func(t *testing.T, _ *eventstoretest.Server, c *eventstore.Client) {
 		write(t, c, 0, 10)
