@@ -25,7 +25,7 @@ func loadCertificate(cert, key string, log *slog.Logger) (*tls.Config, error) {
 		return nil, err
 	}
 
-	return &tls.Config{MinVersion: tls.VersionTLS12, GetCertificate: func(*tls.ClientHelloInfo) (*tls.Certificate, error) {
+	return &tls.Config{GetCertificate: func(*tls.ClientHelloInfo) (*tls.Certificate, error) {
 		return files.Current(log), nil
 	}}, nil
 }
@@ -34,14 +34,13 @@ func loadCertificate(cert, key string, log *slog.Logger) (*tls.Config, error) {
 // from the server and trust it, as they do with a real server in development mode.
 func generateCertificate() (*tls.Config, error) {
 	own, err := localcert.SelfSigned()
-	return &tls.Config{MinVersion: tls.VersionTLS12, GetCertificate: func(*tls.ClientHelloInfo) (*tls.Certificate, error) { return own, nil }}, err
+	return &tls.Config{GetCertificate: func(*tls.ClientHelloInfo) (*tls.Certificate, error) { return own, nil }}, err
 }
 
 // trustOnly returns a client TLS configuration that accepts only the given server's current certificate, whatever host
 // names it lists. server must come from loadCertificate or generateCertificate.
 func trustOnly(server *tls.Config) *tls.Config {
 	return &tls.Config{
-		MinVersion:         tls.VersionTLS12,
 		InsecureSkipVerify: true, //nolint:gosec // VerifyConnection checks the certificate
 		VerifyConnection: func(state tls.ConnectionState) error {
 			own, err := server.GetCertificate(nil)

@@ -71,7 +71,7 @@ func newHTTPClient(s handlerSettings, tel *telemetry) (baseURL string, client *h
 	transport := &http.Transport{
 		MaxIdleConnsPerHost: 100,
 		IdleConnTimeout:     time.Minute,
-		TLSClientConfig:     &tls.Config{MinVersion: tls.VersionTLS12},
+		TLSClientConfig:     &tls.Config{},
 	}
 	return base.String(), &http.Client{Transport: tel.traceCalls(transport)}, func() error {
 		transport.CloseIdleConnections()
@@ -91,7 +91,7 @@ type handlerPool struct {
 func dialHandler(s handlerSettings, lookup lookupHost, options []grpc.DialOption) (*handlerPool, error) {
 	security := insecure.NewCredentials()
 	if s.tls {
-		security = credentials.NewTLS(&tls.Config{MinVersion: tls.VersionTLS12})
+		security = credentials.NewTLS(&tls.Config{})
 	}
 
 	options = append(options,

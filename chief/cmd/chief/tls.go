@@ -79,7 +79,7 @@ func (s tlsSettings) port(authorities *pemfile.Renewable[*x509.CertPool], log *s
 		return nil
 	}
 
-	c := &tls.Config{MinVersion: tls.VersionTLS12, GetCertificate: func(*tls.ClientHelloInfo) (*tls.Certificate, error) {
+	c := &tls.Config{GetCertificate: func(*tls.ClientHelloInfo) (*tls.Certificate, error) {
 		return s.pair.Current(log), nil
 	}}
 	if authorities == nil {
@@ -118,7 +118,7 @@ func (c renewedClient) Clone() credentials.TransportCredentials {
 // clientTLS builds a client's TLS configuration from a CA file and a key pair. Both are optional: leave their paths
 // empty.
 func clientTLS(read pemfile.ReadFunc, ca, cert, key pemfile.File) (c *tls.Config, err error) {
-	c = &tls.Config{MinVersion: tls.VersionTLS12}
+	c = &tls.Config{}
 	if ca.Path != "" {
 		c.RootCAs, err = ca.Authorities(read)
 		if err != nil {

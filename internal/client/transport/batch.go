@@ -109,8 +109,9 @@ func (q *streamQueue) resolve(w *Write, err error) (finished *Write) {
 	q.s.requests--
 
 	again := history // the retry state for any appends that we have to send again
-	// If the server replied, the attempt has cost no budget, and we don't report it for the appends that we resend. They
-	// may be innocent: one bad append can get its whole batch rejected, along with the requests pipelined behind it.
+	// If the server replied, the attempt has cost no budget, and we don't report it for the appends that we resend.
+	// They may be innocent: one bad append can get its whole batch rejected, along with the requests pipelined behind
+	// it.
 	if again.replied {
 		again.attempts--
 		again.replied = false
