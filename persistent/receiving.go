@@ -131,7 +131,7 @@ func (s *Subscription) handleMessages(ctx context.Context, exchange *transport.E
 		following := len(s.decoder.pending)
 		filters.Unresolve(&s.cfg.Where, &m.ResolvedEvent)
 		m.membership = s.membership
-		m.receivedAt = exchange.Arrival(following+1).Sub(s.createdAt)
+		m.receivedAt = exchange.Arrival(following + 1).Sub(s.createdAt)
 
 		if slab == nil {
 			slab = make([]Message, 0, following+1)

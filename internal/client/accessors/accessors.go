@@ -10,9 +10,17 @@ import (
 
 // The root package sets these functions, for package private.
 var (
-	Session, HaveSameCredentials, NewPager, ParseHTTPSide, WithoutLazyConnect any
-	FilterMessage, IsCategory, IsSameFilter                                   any
-	LendEvent, CutNote, AddNote                                               any
+	Session             any
+	HaveSameCredentials any
+	NewPager            any
+	ParseHTTPSide       any
+	WithoutLazyConnect  any
+	FilterMessage       any
+	IsCategory          any
+	IsSameFilter        any
+	LendEvent           any
+	CutNote             any
+	AddNote             any
 )
 
 // Subscribe is set by package subscription, for package subscribe.

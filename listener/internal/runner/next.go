@@ -60,7 +60,7 @@ func (r *Runner) afterError(ctx context.Context, err error) ending.End {
 	kind := errkind.Of(err)
 	switch kind {
 	case errkind.Moved:
-		r.cfg.Logger.Warn("a listener continues at the stored checkpoint",
+		r.cfg.Logger.WarnContext(ctx, "a listener continues at the stored checkpoint",
 			slog.String("listener", r.cfg.Name), slog.Any("err", err))
 	case errkind.Outage:
 		r.problems.Report(problems.StoreFails, err)
