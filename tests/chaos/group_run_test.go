@@ -18,6 +18,7 @@ import (
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/admin"
 	"github.com/goeventstore/eventstore/eventstoretest"
+	"github.com/goeventstore/eventstore/internal/app/groupconfig"
 	"github.com/goeventstore/eventstore/internal/testkit/faultnet"
 	"github.com/goeventstore/eventstore/internal/testkit/overgrpc"
 	"github.com/goeventstore/eventstore/persistent"
@@ -245,13 +246,29 @@ func (r *groupRun) update(ctx context.Context, i int, s persistent.Settings) {
 		n.checkpoint, err = checkpointIn(e)
 		require.NoError(r.t, err)
 	}
+
+	saves := r.savesOfGroups(ctx)
 	err = persistent.Update(ctx, r.direct, r.main, n.group, s)
 	if (r.real || r.bridged()) && err != nil && s.Strategy == persistent.StrategyPinnedByCorrelation { // gRPC cannot set it
 		n.settings.Strategy = persistent.StrategyPinned
 		err = persistent.Update(ctx, r.direct, r.main, n.group, n.settings)
 	}
 	require.NoError(r.t, err)
-	r.addPeriod(n)
+
+	// Update sends nothing if the settings are the same and the group may have replayed messages. The period goes on then.
+	if r.savesOfGroups(ctx) > saves {
+		r.addPeriod(n)
+	} else {
+		require.Equal(r.t, r.settings(n.group), n.settings, "the server has not saved an update")
+	}
+}
+
+// savesOfGroups returns a number that grows when the server has created, updated or deleted a group.
+func (r *groupRun) savesOfGroups(ctx context.Context) int64 {
+	r.t.Helper()
+	last, err := r.direct.ReadEvent(ctx, groupconfig.Stream, eventstore.End)
+	require.NoError(r.t, err)
+	return last.Event.Number
 }
 
 // checkpointIn returns the number in the checkpoint of a group. Newer servers put it in quotes.
