@@ -137,7 +137,7 @@ func TestAnErasedNameIsNowhere(t *testing.T) {
 			return name
 		}
 		start := func() (keys typed.Keys, use func(event any)) {
-			c := srv.Client(t, eventstore.WithLogger(slog.New(slog.NewTextHandler(logs, &slog.HandlerOptions{Level: slog.LevelDebug})))) //nolint:contextcheck // it has that of the test
+			c := srv.Client(t, eventstore.WithLogger(slog.New(slog.NewTextHandler(logs, &slog.HandlerOptions{Level: slog.LevelDebug}))))
 			keys = typed.CachedKeys(typed.StreamKeys(c, "person"), time.Minute)
 			cfg := atomicstore.Config[any]{Category: "member", Events: memberEvents.Personal(keys)}
 			view := eventsrc.NewView(eventsrc.NewStream(eventsrc.On(c), "member", cfg.Events), eventsrc.ViewConfig[any, string]{

@@ -222,7 +222,7 @@ func (d *tally) isOver() bool {
 func (d *tally) runProcess(ctx context.Context, w world, worker int, consume consumer) {
 	alive, crash := context.WithCancel(ctx)
 	defer crash()
-	w.client = w.far(d.day.roundTrip, whileAlive(alive)) //nolint:contextcheck // far uses the context of the test
+	w.client = w.far(d.day.roundTrip, whileAlive(alive))
 	defer func() { assert.NoError(w.t, w.client.Close()) }()
 	running, stop := context.WithCancel(ctx)
 	defer stop()

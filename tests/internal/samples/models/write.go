@@ -41,7 +41,6 @@ func Write(ctx context.Context, dir string, open func(context.Context) (Database
 	return nil
 }
 
-//nolint:contextcheck // the server is closed also after ctx is done
 func (st *state) write(ctx context.Context, dir string, db Database) error {
 	ctx, cancel := context.WithTimeout(ctx, 4*time.Minute) // an instance counts as unhealthy only after two minutes
 	defer cancel()
@@ -137,7 +136,6 @@ func reset(ctx context.Context, s *service) error { return s.reset(ctx) }
 //nolint:contextcheck // a server has no context
 func stopServer(_ context.Context, s *service) error { return s.server.Close() }
 
-//nolint:contextcheck // a server has no context
 func restartServer(ctx context.Context, s *service) error {
 	err := s.close()
 	if err != nil {

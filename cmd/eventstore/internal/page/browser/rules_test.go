@@ -161,7 +161,7 @@ func (r *rig) obey(ctx context.Context, o *order) (err error) {
 	case "start":
 		err = r.start(ctx)
 	case "stop":
-		err = r.stop() //nolint:contextcheck // Close takes no context
+		err = r.stop()
 	case "silence":
 		r.silent.Lock()
 	case "resume":
