@@ -81,6 +81,18 @@ func (l *Loader[S]) Latest(ctx context.Context, key string, tail int64) (S, erro
 	})
 }
 
+// Query is Latest for a caller that has no turn. Its read saves a command that follows soon the check of the state.
+func (l *Loader[S]) Query(ctx context.Context, key string, tail int64) (S, error) {
+	seen := l.Streams.newSighting()
+	state, err := l.Latest(ctx, key, tail)
+	if err != nil {
+		return state, err
+	}
+
+	l.Streams.sightings.addForEvent(l.Model.Stream(key), state.entry().Watermark, seen)
+	return state, nil
+}
+
 // catchUp brings the cached state of a stream, which may be nil, to the end of a replay. isCached is false if the cache
 // has preferred the state of another goroutine.
 func (l *Loader[S]) catchUp(ctx context.Context, key string, known S, r *Replay[S]) (next S, isCached bool, err error) {

@@ -124,7 +124,7 @@ func newReplica(storage Storage, cacheBytes int) *replica {
 // store appends count events with the ID of a request. For a repeat, it returns the events of the original instead.
 func (r *replica) store(ctx context.Context, request Request[struct{}], count int) (earlier *Earlier, err error) {
 	if request.Once {
-		if earlier, err = r.Requests.Search(ctx, r.Streams, request.Stream, request.ID); earlier != nil || err != nil {
+		if earlier, _, err = r.Requests.Search(ctx, r.Streams, request.Stream, request.ID); earlier != nil || err != nil {
 			return earlier, err
 		}
 	}
