@@ -35,12 +35,25 @@ const (
 
 // survey walks a value and its twin side by side, one level of references at a time. So it knows that both have a
 // pointer before it would follow it, and never reads memory that others may be changing.
+//
+// Most blocks overlap no other, and a bitmap tells that much faster than marks do. So they wait in lists, which count
+// only once a new block has touched memory that was seen before.
 type survey struct {
 	Layout
 	leaves []block         // the value's slices whose elements have no references; they need no marks
 	marks  map[block]marks // a map has only an address
 	opaque []opaque
 	next   []visit
+
+	seen        bitmap
+	apart       []sidedBlock // the blocks and maps that wait for their marks
+	apartLeaves int          // how many of the last leaves wait
+}
+
+// sidedBlock is a block or a map that one side has.
+type sidedBlock struct {
+	block
+	side marks
 }
 
 // visit is a block or a map whose references are still to be marked.
@@ -62,7 +75,7 @@ type opaque struct {
 
 // examine surveys a value. twin is nil, or a value that the same code has built in other memory.
 func examine(value, twin any) findings {
-	s := survey{marks: make(map[block]marks)}
+	var s survey
 	s.addContent(reflect.ValueOf(value), inValue)
 	s.addContent(reflect.ValueOf(twin), inTwin)
 
@@ -115,8 +128,16 @@ func (s *survey) add(p *plan, value unsafe.Pointer, side marks) {
 			next.block = block{variable.UnsafePointer(), r.elem, r.count * variable.Len()}
 			s.mark(next)
 		case side == inValue:
-			s.leaves = append(s.leaves, block{variable.UnsafePointer(), r.elem, r.count * variable.Len()})
+			s.addLeaf(block{variable.UnsafePointer(), r.elem, r.count * variable.Len()})
 		}
+	}
+}
+
+func (s *survey) addLeaf(b block) {
+	s.leaves = push(s.leaves, b)
+	s.apartLeaves++
+	if s.seen.add(b) {
+		s.markWaiting()
 	}
 }
 
@@ -142,22 +163,49 @@ func (s *survey) mark(v visit) {
 		return
 	}
 
-	before := s.marks[v.block]
-	after := before | v.side
-	if before&v.side == inValue {
-		after |= again
-	}
-	s.marks[v.block] = after
-
-	if after&inBoth == inBoth && v.ref.kind == reflect.Pointer {
+	before := s.record(v.block, v.side)
+	if (before|v.side)&inBoth == inBoth && v.ref.kind == reflect.Pointer {
 		insert(&s.foreign, v.at)
 	}
 
 	hasKeysToFollow := v.ref.key != nil && len(v.ref.key.refs) > 0
 	hasMore := len(v.ref.elem.refs) > 0 || hasKeysToFollow
 	if hasMore && before&v.side == 0 {
-		s.next = append(s.next, v)
+		s.next = push(s.next, v)
 	}
+}
+
+// record notes that one side has a block or a map, and returns its earlier marks.
+func (s *survey) record(b block, side marks) marks {
+	before := s.marks[b]
+	if before == 0 {
+		if !s.seen.add(b) {
+			s.apart = push(s.apart, sidedBlock{b, side})
+			return 0
+		}
+		s.markWaiting()
+		before = s.marks[b]
+	}
+
+	after := before | side
+	if before&side == inValue {
+		after |= again
+	}
+	s.marks[b] = after
+	return before
+}
+
+// markWaiting makes all blocks count, because one of them may overlap a new block.
+func (s *survey) markWaiting() {
+	if s.marks == nil {
+		s.marks = make(map[block]marks, len(s.apart))
+	}
+	for _, b := range s.apart {
+		s.marks[b.block] = b.side
+	}
+
+	s.apart = s.apart[:0]
+	s.apartLeaves = 0
 }
 
 func (s *survey) follow(v *visit) {
@@ -186,7 +234,7 @@ func (s *survey) follow(v *visit) {
 
 // findAliases records the maps and blocks that the value reaches in more than one way.
 func (s *survey) findAliases() {
-	blocks := s.leaves
+	blocks := s.leaves[:len(s.leaves)-s.apartLeaves]
 	for b, m := range s.marks {
 		isMap := b.elem == nil
 		switch {
@@ -247,6 +295,14 @@ func (s *survey) findUncopyable() *ref {
 		}
 	}
 	return nil
+}
+
+// push appends to a list, and doubles a full one. append would add only a quarter to a long list, and so copy it often.
+func push[E any](list []E, element E) []E {
+	if len(list) == cap(list) {
+		list = slices.Grow(list, max(len(list), 4))
+	}
+	return append(list, element)
 }
 
 func insert(set *map[unsafe.Pointer]bool, p unsafe.Pointer) {

@@ -14,6 +14,8 @@ type plan struct {
 	t    reflect.Type
 	size uintptr
 	refs []ref // none if an assignment is a deep copy
+	// cloneBlock copies values of the type without reflection. It may be nil.
+	cloneBlock blockCloner
 	// hasIdentity says that a value can lead to a pointer, a func or a channel, for which it matters who has made it.
 	hasIdentity bool
 }
@@ -28,6 +30,8 @@ type ref struct {
 	key   *plan // of a map
 	elem  *plan // of a map, a pointer or a slice; the last two count the elements of an array one by one
 	count int   // how many elem one element of the pointer or slice has
+
+	cloneMap mapCloner // nil unless it is a map of commonMaps
 
 	// lock is the offset of a pointer to a lock beside the reference, or noLock. If that lock comes from outside, so
 	// does the reference, and other goroutines may be changing what is behind it.
@@ -66,7 +70,7 @@ func (c compiler) plan(t reflect.Type) *plan {
 		return known.(*plan)
 	}
 	if c[t] == nil {
-		c[t] = &plan{t: t, size: t.Size()}
+		c[t] = &plan{t: t, size: t.Size(), cloneBlock: blockClonerOf(t)}
 		c.addRefs(c[t], ref{t: t, lock: noLock})
 	}
 	return c[t]
@@ -89,6 +93,7 @@ func (c compiler) addRefs(p *plan, part ref) {
 	case reflect.Map:
 		part.key = c.plan(part.t.Key())
 		part.elem = c.plan(part.t.Elem())
+		part.cloneMap = commonMaps[[2]reflect.Type{part.key.t, part.elem.t}]
 		p.refs = append(p.refs, part)
 	case reflect.Interface, reflect.Func, reflect.Chan, reflect.UnsafePointer:
 		p.refs = append(p.refs, part)
@@ -185,6 +190,12 @@ func (r *ref) lockIn(value unsafe.Pointer) unsafe.Pointer {
 		return nil
 	}
 	return *(*unsafe.Pointer)(unsafe.Add(value, r.lock))
+}
+
+// sliceHeader is how Go stores a slice.
+type sliceHeader struct {
+	at               unsafe.Pointer
+	length, capacity int
 }
 
 // block is the memory behind a pointer or a slice.
