@@ -1,6 +1,8 @@
 package eventsrc_test
 
 import (
+	"slices"
+	"strconv"
 	"testing"
 	"testing/synctest"
 
@@ -9,6 +11,7 @@ import (
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/eventsrc"
 	"github.com/goeventstore/eventstore/eventstoretest"
+	"github.com/goeventstore/eventstore/internal/testkit/restore"
 	"github.com/goeventstore/eventstore/typed"
 )
 
@@ -115,5 +118,73 @@ func TestAHiddenAggregateIsNotReopenedAfterItsDeletion(t *testing.T) {
 		require.NoError(t, newCustomers(srv.Client(t)).Delete(t.Context(), "7", leave))
 
 		require.ErrorIs(t, cached.join(t), eventsrc.ErrTruncated)
+	})
+}
+
+func TestAnErasureBeforeAnyRequestOfADeletionIsNotHidden(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCustomers(eventstoretest.Run(t, eventstoretest.InMemory()).Client(t))
+
+		for requests, isErased := 0, true; isErased; requests++ {
+			key := strconv.Itoa(requests)
+			require.NoError(t, errorOf(c.client.Append(t.Context(), "customer-"+key, eventstore.Any, c.events.Encode(customerJoined{}))))
+
+			isErased = false
+			left := requests
+			storage := hookedStorage{eventsrc.On(c.client), func(string) error {
+				if left--; left == -1 {
+					isErased = c.erase(t, key, "customer-"+key) == nil // it fails behind the tombstone
+				}
+				return nil
+			}}
+			view := eventsrc.NewStream(storage, "customer", c.events).View(func(int, typed.Event[any]) int { return 1 })
+
+			err := view.Delete(t.Context(), key, leave)
+			require.Equal(t, isErased, err != nil, "%d requests: %v", requests, err)
+		}
+	})
+}
+
+func TestDeleteFindsAnErasureAnywhereInALongStream(t *testing.T) {
+	for _, before := range []int{1, 499, 500, 501, 1200} {
+		for _, isCached := range []bool{false, true} {
+			synctest.Test(t, func(t *testing.T) {
+				c := newCustomers(eventstoretest.Run(t, eventstoretest.InMemory()).Client(t))
+				join := func(times int) {
+					events := c.events.Encode(slices.Repeat([]any{customerJoined{}}, times)...)
+					require.NoError(t, errorOf(c.client.Append(t.Context(), "customer-7", eventstore.Any, events)))
+				}
+				join(before)
+				require.NoError(t, c.erase(t, "7", "customer-7"))
+				join(600)
+				if isCached {
+					require.NoError(t, errorOf(c.Get(t.Context(), "7")))
+				}
+
+				require.ErrorContains(t, c.Delete(t.Context(), "7", leave), `the erasure of "7"`, before)
+			})
+		}
+	}
+}
+
+func TestDeleteFindsAnErasureThatARestoreHasBrought(t *testing.T) {
+	restore.Run(t, func(t *testing.T, p *restore.Pair) {
+		c, backup := newCustomers(p.Client), newCustomers(p.Backup.Direct)
+		for range 2 {
+			require.NoError(t, c.join(t))
+		}
+		require.NoError(t, backup.erase(t, "7", "customer-7"))
+		require.NoError(t, backup.join(t))
+
+		requests := 0
+		storage := hookedStorage{eventsrc.On(p.Client), func(string) error {
+			if requests++; requests == 2 { // after the search for a tombstone
+				p.Restore()
+			}
+			return nil
+		}}
+		view := eventsrc.NewStream(storage, "customer", c.events).View(func(int, typed.Event[any]) int { return 1 })
+
+		require.ErrorContains(t, view.Delete(t.Context(), "7", leave), `the erasure of "7"`)
 	})
 }

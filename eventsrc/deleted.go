@@ -8,6 +8,7 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/app/engine"
+	"github.com/goeventstore/eventstore/internal/app/erasure"
 	"github.com/goeventstore/eventstore/internal/app/tombstone"
 )
 
@@ -22,7 +23,7 @@ func (v *View[E, A]) IsDeleted(ctx context.Context, key string) (bool, error) {
 }
 
 func (v *viewCore) IsDeleted(ctx context.Context, key string) (bool, error) {
-	d, err := v.deletionOf(ctx, key)
+	d, err := v.deletionOf(ctx, key, keptEvents)
 	return d.isDeleted, err
 }
 
@@ -30,11 +31,15 @@ func (v *viewCore) IsDeleted(ctx context.Context, key string) (bool, error) {
 type deletion struct {
 	isDeleted      bool
 	truncateBefore int64 // the number of the closing event if earlier events remain, and otherwise 0
+	// withoutErasure is the end of a live aggregate if the search has read all its events, and none is an erasure.
+	// Otherwise it is nil.
+	withoutErasure *engine.Watermark
 }
 
-// deletionOf returns the deletion of an aggregate, once a failover cannot undo it.
-func (v *viewCore) deletionOf(ctx context.Context, key string) (deletion, error) {
-	d, err := v.readDeletion(ctx, key)
+// deletionOf returns the deletion of an aggregate, once a failover cannot undo it. Its first read asks for count
+// events, at least keptEvents.
+func (v *viewCore) deletionOf(ctx context.Context, key string, count int) (deletion, error) {
+	d, err := v.readDeletion(ctx, key, count)
 	if err == nil && d.isDeleted {
 		err = engine.AwaitStandbys(ctx, v.stream.engine.Streams) // the call that deleted it may have stopped waiting
 	}
@@ -44,13 +49,14 @@ func (v *viewCore) deletionOf(ctx context.Context, key string) (deletion, error)
 	return d, nil
 }
 
-func (v *viewCore) readDeletion(ctx context.Context, key string) (deletion, error) {
+func (v *viewCore) readDeletion(ctx context.Context, key string, count int) (deletion, error) {
 	if err := checkKey(v.streamKey(key)); err != nil {
 		return deletion{}, err
 	}
 
 	name := v.stream.name(v.streamKey(key))
-	head, err := v.stream.engine.Streams.ReadPage(ctx, name, 0, keptEvents)
+	connection := v.stream.engine.Streams.Connection()
+	head, err := v.stream.engine.Streams.ReadPage(ctx, name, 0, count)
 	switch {
 	case errors.Is(err, eventstore.ErrStreamDeleted):
 		return deletion{isDeleted: true}, nil
@@ -61,28 +67,61 @@ func (v *viewCore) readDeletion(ctx context.Context, key string) (deletion, erro
 		return deletion{isDeleted: isDeleted}, err
 	}
 
-	found, last := tombstoneIn(&head), head.Last
-	if !head.End {
-		for e, err := range engine.Events(ctx, v.stream.engine.Streams, name, v.searchStart(ctx, key, last)) {
-			if err != nil {
-				return deletion{}, err
-			}
-
-			last = e.Original().Number
-			if e.Original().Type == tombstone.Type {
-				found = last
-			}
-		}
+	found, err := v.searchTombstone(ctx, key, &head)
+	if err != nil {
+		return deletion{}, err
 	}
 
-	isReopened := v.cfg.AllowTruncated && found < last
-	if found < 0 || isReopened {
+	isReopened := v.cfg.AllowTruncated && found.tombstone < max(found.last, head.Last)
+	isLive := found.tombstone < 0 || isReopened
+	closing := found.tombstone - 1
+	switch {
+	case isLive && found.mayHaveErasure:
 		return deletion{}, nil
-	}
-	if closing := found - 1; head.Events[0].Original().Number < closing {
+	case isLive:
+		return deletion{withoutErasure: &engine.Watermark{Last: found.last, Connection: connection}}, nil
+	case head.Events[0].Original().Number < closing:
 		return deletion{isDeleted: true, truncateBefore: closing}, nil
 	}
 	return deletion{isDeleted: true}, nil
+}
+
+// tombstoneSearch is what a search has found in a stream.
+type tombstoneSearch struct {
+	tombstone      int64 // the number of the last one, or -1
+	last           int64 // the number of the last event that it has read
+	mayHaveErasure bool  // the search has met an erasure, or has left out events
+}
+
+func (s *tombstoneSearch) add(e *eventstore.Event) {
+	s.last = e.Number
+	s.mayHaveErasure = s.mayHaveErasure || erasure.Marked(e.Metadata) != ""
+	if e.Type == tombstone.Type {
+		s.tombstone = e.Number
+	}
+}
+
+// searchTombstone searches the first page of a stream, which must have events, and then the rest.
+func (v *viewCore) searchTombstone(ctx context.Context, key string, head *eventstore.Page) (tombstoneSearch, error) {
+	found := tombstoneSearch{tombstone: -1}
+	for i := range head.Events {
+		found.add(head.Events[i].Original())
+	}
+	if head.End {
+		return found, nil
+	}
+
+	next := head.Events[len(head.Events)-1].Original().Number + 1
+	start := max(v.searchStart(ctx, key, head.Last), next)
+	found.mayHaveErasure = found.mayHaveErasure || start > next
+
+	for e, err := range engine.Events(ctx, v.stream.engine.Streams, v.stream.name(v.streamKey(key)), start) {
+		if err != nil {
+			return found, err
+		}
+		found.add(e.Original())
+	}
+	return found, nil
 }
 
 // searchStart returns the number from which to look for the tombstone of a deletion that has not truncated its stream
