@@ -85,6 +85,16 @@ func (c sagaCategory) IsDeleted(ctx context.Context, key string) (bool, error) {
 	return withoutStates.IsDeleted(ctx, key)
 }
 
+func (c sagaCategory) Update(ctx context.Context, key, id string, decide func(value any) ([]any, error)) error {
+	decision := boxedDecision(func(s State[any]) ([]any, error) { return decide(s.Value) })
+
+	a, err := c.stream.save(ctx, c.streamKey(key), []operation{c.view.Decide(key, decision).With(Once(id))})
+	if err == nil && len(a.reasons) > 0 {
+		return a.reasons[0]
+	}
+	return err
+}
+
 func (c sagaCategory) HasID(ctx context.Context, key, id string) (bool, error) {
 	result, err := c.stream.findOutcome(ctx, c.streamKey(key), id, nil)
 	return result.Repeated, err

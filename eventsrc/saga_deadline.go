@@ -64,10 +64,10 @@ func (d *deadline) Due(ctx context.Context, key string, atLeast int64) (time.Tim
 	}
 
 	en, err := d.twin.get(ctx, key, getOptions{atLeast: atLeast})
-	if err != nil {
+	if err != nil || en.decided != nil {
 		return time.Time{}, err
 	}
-	return d.openTimeOf(en, key)
+	return d.timeOf(en, key)
 }
 
 // timeOf returns the time that the program's function gives for an entry, or zero if the entry has no value.
@@ -77,14 +77,6 @@ func (d *deadline) timeOf(en *entry, key string) (time.Time, error) {
 		return time.Time{}, err
 	}
 	return d.due(s.Value), nil
-}
-
-// openTimeOf returns the time of an entry of the twin, or zero if that time was decided.
-func (d *deadline) openTimeOf(en *entry, key string) (time.Time, error) {
-	if en.decided != nil {
-		return time.Time{}, nil
-	}
-	return d.timeOf(en, key)
 }
 
 func (d *deadline) Decide(ctx context.Context, key string, decide func(time.Time, any) []any) (sameTime *any, _ error) {
@@ -102,9 +94,11 @@ func (d *deadline) Decide(ctx context.Context, key string, decide func(time.Time
 		if err != nil {
 			return nil, err
 		}
-		due, err := d.openTimeOf(a.views[d.twin.indexIn(a)].now, key)
-		if err != nil {
-			return nil, err
+
+		// The two functions of the program share one copy, as they would in a decision by hand.
+		var due time.Time
+		if now.Exists() && a.views[d.twin.indexIn(a)].now.decided == nil {
+			due = d.due(now.Value)
 		}
 
 		id = d.idPrefix + strconv.FormatInt(now.Sequence, 10)
@@ -168,7 +162,8 @@ func (d *deadline) start(ctx context.Context, key string) (_ *entry, err error) 
 // lastBase reads a stream backward from the event number last, and returns baseOf the first decision that it meets, or
 // -1 if there is none.
 func (d *deadline) lastBase(ctx context.Context, stream string, last int64) (int64, error) {
-	for count := int64(16); last >= 0; count = min(2*count, engine.PageSize) {
+	// A recurring decision is near the end. Otherwise there is usually none, and a long span is read in larger pages.
+	for count := int64(16); last >= 0; count = max(4*count, engine.PageSize) {
 		first := max(last+1-count, 0)
 		base := int64(-1)
 

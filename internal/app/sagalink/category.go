@@ -34,6 +34,9 @@ type Category interface {
 	IsOnServer(ctx context.Context) (bool, error)
 	// IsDeleted reports whether the aggregate was deleted.
 	IsDeleted(ctx context.Context, key string) (bool, error)
+	// Update is eventsrc.View.Update with eventsrc.Once, and only for a view. It returns no state, and so neither copies
+	// that state nor rebuilds it for a repeat.
+	Update(ctx context.Context, key, id string, decide func(value any) ([]any, error)) error
 	// HasID reports whether a write with eventsrc.Once and this ID has stored events for the key.
 	HasID(ctx context.Context, key, id string) (bool, error)
 	// NewDeadline returns a deadline on the values of a view. The IDs of its decisions begin with idPrefix.
