@@ -3,6 +3,7 @@
 package moving_test
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -19,6 +20,7 @@ import (
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/admin"
 	"github.com/goeventstore/eventstore/internal/app/groupconfig"
+	"github.com/goeventstore/eventstore/messages"
 	"github.com/goeventstore/eventstore/persistent"
 )
 
@@ -255,7 +257,20 @@ func (w *world) replay(ctx context.Context, _ string) error {
 	s := w.settings()
 	s.From = eventstore.End
 	return errors.Join(w.admin.ReplayParked(ctx, g.stream, g.name), w.consume(ctx, w.fork(), g, false),
-		persistent.Update(ctx, w.clientFor(g.stream), g.stream, g.name, s))
+		w.dropUnfinished(ctx, g), persistent.Update(ctx, w.clientFor(g.stream), g.stream, g.name, s))
+}
+
+// dropUnfinished updates a group to the settings that it has, as another client would. persistent.Update refuses an
+// update that is certain to lose replayed messages.
+func (w *world) dropUnfinished(ctx context.Context, g group) error {
+	c := w.clientFor(g.stream)
+	stored, err := groupconfig.Find(ctx, c, g.stream, g.name)
+	if stored == nil {
+		return cmp.Or(err, persistent.ErrGroupNotFound)
+	}
+
+	update := groupconfig.Change(messages.UpdatePersistentSubscription, &stored.Settings, stored.From, eventstore.Filter{})
+	return groupconfig.Send(ctx, c, update, persistent.ErrGroupNotFound)
 }
 
 func (w *world) deleteGroup(ctx context.Context, stream string) error {
