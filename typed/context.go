@@ -1,15 +1,15 @@
 package typed
 
 import (
+	"cmp"
 	"context"
-	"encoding/json"
 	"fmt"
-	"maps"
 	"slices"
 	"strings"
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/app/causation"
+	"github.com/goeventstore/eventstore/internal/base/jsonmember"
 )
 
 // MetadataFromContext returns a copy of the registry whose [Registry.EncodeContext] takes metadata from the context.
@@ -49,16 +49,11 @@ type addMetadata = func(context.Context, []eventstore.EventData) []eventstore.Ev
 // or a function passed to MetadataFromContext sets one of them.
 func WithMetadata(ctx context.Context, key string, value any) context.Context {
 	old, _ := ctx.Value(valuesKey{}).(contextValues)
-	values := contextValues{byKey: make(map[string]json.RawMessage, len(old.byKey)+1), err: old.err}
-	maps.Copy(values.byKey, old.byKey)
+	values := contextValues{members: slices.Clone(old.members)}
 
-	encoded, err := encodeMetadata(value)
-	values.byKey[key] = encoded
-	if err != nil {
-		values.err = fmt.Errorf("encode metadata value %q as JSON: %w", key, err)
-	} else if err = checkNoRequestKey(key); err != nil {
-		values.err = err
-	}
+	encoded, err := encodeMetadata(key, value)
+	values.members.Set(key, encoded)
+	values.err = cmp.Or(err, checkNoRequestKey(key), old.err)
 	return context.WithValue(ctx, valuesKey{}, values)
 }
 
@@ -72,8 +67,8 @@ type valuesKey struct{}
 
 // contextValues holds the metadata that WithMetadata has put into a context. It is immutable.
 type contextValues struct {
-	byKey map[string]json.RawMessage
-	err   error
+	members jsonmember.Object
+	err     error
 }
 
 // checkNoRequestKey rejects the metadata keys that are reserved for request IDs. A stray ID there could make a new
@@ -90,20 +85,16 @@ func checkNoRequestKey(key string) error {
 // addFromContext adds the metadata from ctx to new events, which must not have any metadata yet.
 func (r *Registry[E]) addFromContext(ctx context.Context, events NewEvents) NewEvents {
 	values, _ := ctx.Value(valuesKey{}).(contextValues)
-	metadata := make(map[string]any, len(values.byKey)+2)
+	members := []jsonmember.Member(values.members)
 	if cause, ok := causation.Of(ctx); ok {
-		metadata[KeyCausation], metadata[KeyCorrelation] = idsOfCause(cause)
-	}
-	for key, value := range values.byKey {
-		metadata[key] = value
+		id, correlation := idsOfCause(cause)
+		members = slices.Concat([]jsonmember.Member{id, correlation}, members)
 	}
 
-	for i := range events {
-		if values.err != nil {
-			events[i] = events[i].WithError(invalid(values.err))
-		} else if len(metadata) > 0 {
-			events[i] = events[i].WithMetadata(metadata)
-		}
+	if values.err != nil {
+		events.fail(values.err)
+	} else if len(members) > 0 {
+		events.set(members...)
 	}
 
 	if len(r.add) == 0 {
@@ -116,8 +107,8 @@ func (r *Registry[E]) addFromContext(ctx context.Context, events NewEvents) NewE
 	for i := range events {
 		added, err := metadataOf(events[i].Metadata)
 		events[i] = events[i].WithError(invalid(err))
-		for key := range added {
-			events[i] = events[i].WithError(checkNoRequestKey(key))
+		for _, m := range added {
+			events[i] = events[i].WithError(checkNoRequestKey(m.Key))
 		}
 	}
 	return events

@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/goeventstore/eventstore/internal/base/jsonmember"
 	"github.com/goeventstore/eventstore/internal/base/jsonshape"
 	"github.com/goeventstore/eventstore/internal/base/nilerror"
 	"github.com/goeventstore/eventstore/internal/base/personal"
@@ -33,22 +34,22 @@ func exposedField(v any, encrypted []personalField, isJSON bool) string {
 
 // checkJSONKeys returns an error if a personal field of v is written under a JSON name other than its own, as a custom
 // MarshalJSON might do. The data would not be encrypted there.
-func checkJSONKeys(v any, fields []personalField, all map[string]json.RawMessage) error {
+func checkJSONKeys(v any, fields []personalField, all jsonmember.Object) error {
 	event := reflect.Indirect(reflect.ValueOf(v))
 	if len(fields) == 0 || !event.IsValid() {
 		return nil
 	}
 
 	mayLeak := jsonshape.EncodesItself(event.Type())
-	var names []string
+	names := make([]string, 0, 8)
 
 	for _, f := range fields {
 		if value, err := event.FieldByIndexErr(f.index); err == nil && !value.IsZero() {
-			mayLeak = mayLeak || !f.hasOwnKey || all[f.key] == nil
+			mayLeak = mayLeak || !f.hasOwnKey || all.Get(f.key) == nil
 			names = append(names, f.name)
 		}
 	}
-	if !mayLeak || names == nil {
+	if !mayLeak || len(names) == 0 {
 		return nil
 	}
 	// To find a leak, zero the personal fields and encode the event again. If the value under a non-personal JSON key
@@ -80,16 +81,18 @@ func without(v reflect.Value, index []int) reflect.Value {
 	return c
 }
 
-func sameOtherKeys(blank any, fields []personalField, all map[string]json.RawMessage) bool {
+func sameOtherKeys(blank any, fields []personalField, all jsonmember.Object) bool {
 	defer func() { _ = recover() }() // MarshalJSON may panic on a nil field. After recovering, we return false.
 
-	var rest map[string]json.RawMessage
-	if data, err := json.Marshal(blank); err != nil || json.Unmarshal(data, &rest) != nil {
+	data, err := json.Marshal(blank)
+	rest, isObject := jsonmember.Parse(data)
+	if err != nil || !isObject {
 		return false
 	}
 
-	for key, value := range all {
-		if !bytes.Equal(value, rest[key]) && !slices.ContainsFunc(fields, func(f personalField) bool { return f.key == key }) {
+	for _, m := range all {
+		isPersonal := slices.ContainsFunc(fields, func(f personalField) bool { return f.key == m.Key })
+		if !isPersonal && !bytes.Equal(m.Value, rest.Get(m.Key)) {
 			return false
 		}
 	}

@@ -74,6 +74,9 @@ func (c *keyCall) result() keyReport {
 // find asks a store for the key with the ID c.id. An erased key may have been replaced, so the caller must check the ID
 // of the result. If the key was clearly never stored, the store's answer comes with an error that wraps ErrKeyMissing.
 func (c *keyCall) find(ctx context.Context, keys Keys, person string) (k Key, found bool, err error) {
+	ctx, cancel := context.WithTimeout(ctx, keyStoreTimeout)
+	defer cancel()
+
 	k, found, err = keys.Find(c.in(ctx), person)
 	isWanted := found && k.id() == c.id
 	if err != nil || isWanted {

@@ -11,7 +11,7 @@ import (
 
 // keyring looks up encryption keys during one call that encodes or decodes events.
 type keyring interface {
-	find(person string, id keyID) (k foundKey, found bool, err error) // found is false if the key was erased
+	find(id personKeyID) (k foundKey, found bool, err error) // found is false if the key was erased
 	forNewEvents() encrypter
 }
 
@@ -37,6 +37,8 @@ var errNoKeys = errors.New("the event contains personal data, but the registry h
 type lookup struct {
 	ctx  context.Context //nolint:containedctx // lives for one call; nil if the caller gave none
 	keys Keys            // nil if the registry has no key store
+
+	ahead readAhead // zero unless the events after the one that is decoded are known
 }
 
 // noKeys and noEncryption are used when encryption is not configured. They are shared, so never modify them.
@@ -52,7 +54,7 @@ func (r *Registry[E]) keyringFor(ctx context.Context) keyring {
 	if r.keys == nil {
 		return noKeys
 	}
-	return lookup{ctx, r.keys}
+	return lookup{ctx: ctx, keys: r.keys}
 }
 
 func (l lookup) forNewEvents() encrypter {
@@ -83,18 +85,16 @@ func (l lookup) logger() *slog.Logger {
 	return slog.Default()
 }
 
-// find returns a person's key with the given ID. found is false if that key was erased.
-func (l lookup) find(person string, id keyID) (foundKey, bool, error) {
+// find returns the key with the given ID. found is false if that key was erased.
+func (l lookup) find(id personKeyID) (foundKey, bool, error) {
 	if l.keys == nil {
 		return foundKey{}, false, errNoKeys
 	}
 
-	ctx, cancel := context.WithTimeout(l.base(), keyStoreTimeout)
-	defer cancel()
-
-	k, expiry, err := findForDecrypting(ctx, l.keys, person, id)
+	ctx := l.base()
+	k, expiry, err := l.ahead.find(ctx, l.keys, id)
 	if err != nil {
-		return k, false, keysError(person, err)
+		return k, false, keysError(id.person, err)
 	}
 	if expiry == nil {
 		return k, false, nil
@@ -105,30 +105,30 @@ func (l lookup) find(person string, id keyID) (foundKey, bool, error) {
 	if trace, keys := erasure.From(ctx), l.keys; trace != nil {
 		cache := k.cache
 		read := erasure.Key{
-			Person:   person,
-			ID:       id,
-			IsStored: func(ctx context.Context) (bool, error) { return isStored(ctx, keys, cache, person, id) },
+			Person:   id.person,
+			ID:       id.id,
+			IsStored: func(ctx context.Context) (bool, error) { return isStored(ctx, keys, cache, id) },
 		}
 		trace.AddKey(read, expiry, func(ctx context.Context) (bool, error) {
-			_, found, err := lookup{ctx, keys}.find(person, id) //nolint:contextcheck // the lookup has it
+			_, found, err := lookup{ctx: ctx, keys: keys}.find(id) //nolint:contextcheck // the lookup has it
 			return found, err
 		})
 	}
 	return k, true, nil
 }
 
-// findForDecrypting returns a person's key with the given ID, from a cache if there is one, and how long the data that
-// it decrypts may be used. The expiry is nil if the key was erased.
-func findForDecrypting(ctx context.Context, keys Keys, person string, id keyID) (foundKey, *erasure.Expiry, error) {
-	if cached, ok := keys.(*cachedKeys); ok { // this only saves the allocations of a keyCall
-		known, expiry, err := cached.findID(ctx, person, id)
-		return foundKey{known.key, personCache{cached, person}}, expiry, err
+// findForDecrypting returns the key with the given ID, from a cache if there is one, and how long the data that it
+// decrypts may be used. The expiry is nil if the key was erased.
+func findForDecrypting(ctx context.Context, keys Keys, id personKeyID) (foundKey, *erasure.Expiry, error) {
+	if cached, ok := keys.(*cachedKeys); ok { // this only saves a keyCall and its timer
+		known, expiry, err := cached.findID(ctx, id)
+		return foundKey{known.key, personCache{cached, id.person}}, expiry, err
 	}
 
 	start, readAt := time.Now(), erasure.Now()
-	call := &keyCall{id: id, hasID: true, mayUseCache: true}
-	k, found, err := call.find(ctx, keys, person)
-	if err != nil || !found || k.id() != id { // a different ID means that the person got a new key after an erasure
+	call := &keyCall{id: id.id, hasID: true, mayUseCache: true}
+	k, found, err := call.find(ctx, keys, id.person)
+	if err != nil || !found || k.id() != id.id { // a different ID means that the person got a new key after an erasure
 		return foundKey{}, nil, err
 	}
 
@@ -142,15 +142,12 @@ func findForDecrypting(ctx context.Context, keys Keys, person string, id keyID) 
 
 // isStored reports whether the key store still has the key with the given ID. It bypasses any cache. cache is where the
 // key was found earlier.
-func isStored(ctx context.Context, keys Keys, cache personCache, person string, id keyID) (bool, error) {
-	ctx, cancel := context.WithTimeout(ctx, keyStoreTimeout)
-	defer cancel()
-
-	k, found, err := findStored(ctx, keys, person, id)
+func isStored(ctx context.Context, keys Keys, cache personCache, id personKeyID) (bool, error) {
+	k, found, err := findStored(ctx, keys, id)
 	switch {
 	case err != nil:
-		return false, keysError(person, err)
-	case found && k.id() == id:
+		return false, keysError(id.person, err)
+	case found && k.id() == id.id:
 		return true, nil
 	}
 

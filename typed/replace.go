@@ -1,7 +1,6 @@
 package typed
 
 import (
-	"encoding/json"
 	"fmt"
 	"maps"
 	"reflect"
@@ -10,6 +9,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/base/jsonmember"
 )
 
 // Replace returns a copy of the registry that reads value in place of one stored event, which a faulty producer has
@@ -88,32 +88,32 @@ func (r *Registry[E]) withReplacement(e *eventstore.Event) *eventstore.Event {
 
 // withSecretsOf returns data with the encrypted values that stored has for the personal fields of the type.
 func (t *Type) withSecretsOf(stored, data []byte) []byte {
-	var from, into map[string]json.RawMessage
-	if len(t.personal) == 0 || json.Unmarshal(stored, &from) != nil || json.Unmarshal(data, &into) != nil || into == nil {
+	from, _ := jsonmember.Parse(stored)
+	into, isObject := jsonmember.Parse(data)
+	if len(t.personal) == 0 || !isObject {
 		return data
 	}
 
 	for _, f := range t.personal {
 		if key, isFound := t.storedKeyOf(f, from); isFound {
-			delete(into, f.key)
-			into[key] = from[key] // the value can be decrypted only under the key with which it was stored
+			into.Delete(f.key)
+			into.Set(key, from.Get(key)) // the value can be decrypted only under the key with which it was stored
 		}
 	}
-	merged, _ := json.Marshal(into) // cannot fail, because each value is valid JSON
-	return merged
+	return into.JSON()
 }
 
 // storedKeyOf returns the key under which a stored event has the encrypted value of a field. It can have another case
 // than the field's key.
-func (t *Type) storedKeyOf(f personalField, stored map[string]json.RawMessage) (key string, isFound bool) {
-	if _, isSealed := secretIn(stored[f.key]); isSealed {
+func (t *Type) storedKeyOf(f personalField, stored jsonmember.Object) (key string, isFound bool) {
+	if _, isSealed := secretIn(stored.Get(f.key)); isSealed {
 		return f.key, true
 	}
 
-	for _, key := range slices.Sorted(maps.Keys(stored)) {
-		receiver := receiverOf(t.goType, key)
-		if _, isSealed := secretIn(stored[key]); isSealed && receiver != nil && slices.Equal(receiver.Index, f.index) {
-			return key, true
+	for _, m := range stored {
+		receiver := receiverOf(t.goType, m.Key)
+		if _, isSealed := secretIn(m.Value); isSealed && receiver != nil && slices.Equal(receiver.Index, f.index) {
+			return m.Key, true
 		}
 	}
 	return "", false

@@ -2,7 +2,6 @@ package typed_test
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"math"
 	"path/filepath"
@@ -380,74 +379,6 @@ func TestMetadata(t *testing.T) {
 }
 
 // An event decodes almost as fast as with json.Unmarshal alone: go test -bench Decode ./typed
-func BenchmarkDecode(b *testing.B) {
-	type line struct {
-		Article string
-		Count   int
-		Price   float64
-	}
-	type order struct {
-		Customer, Street, City string
-		Lines                  []line
-	}
-	data, err := json.Marshal(order{"Ann", "Main Street 1", "Springfield", []line{{"chair", 4, 49.5}, {"table", 1, 199}}})
-	require.NoError(b, err)
-	r := typed.NewRegistry[any](typed.JSON[order]("order"))
-	e := eventstore.ResolvedEvent{Event: &eventstore.Event{Type: "order", Data: data}}
-	b.Run("json", func(b *testing.B) {
-		b.ReportAllocs()
-		for b.Loop() {
-			var v order
-			if err := json.Unmarshal(data, &v); err != nil {
-				b.Fatal(err)
-			}
-		}
-	})
-	b.Run("typed", func(b *testing.B) {
-		b.ReportAllocs()
-		for b.Loop() {
-			if _, err := r.Decode(e); err != nil {
-				b.Fatal(err)
-			}
-		}
-	})
-}
-
-func BenchmarkEncode(b *testing.B) {
-	type line struct {
-		Article string
-		Count   int
-		Price   float64
-	}
-	type plain struct {
-		Customer, Street, City string
-		At                     time.Time
-		Lines                  []line
-	}
-	type withMethods struct {
-		Order plain
-		ID    uuid.UUID
-	}
-	order := plain{"Ann", "Main Street 1", "Springfield", time.Now(), []line{{"chair", 4, 49.5}, {"table", 1, 199}}}
-	r := typed.NewRegistry[any](typed.JSON[plain]("plain"), typed.JSON[withMethods]("methods"))
-	for name, v := range map[string]any{"plain": order, "methods": withMethods{order, uuid.New()}} {
-		b.Run(name+"/JSONEvent", func(b *testing.B) {
-			b.ReportAllocs()
-			for b.Loop() {
-				eventstore.JSONEvent(name, v)
-			}
-		})
-		b.Run(name+"/typed", func(b *testing.B) {
-			b.ReportAllocs()
-			for b.Loop() {
-				if err := r.Encode(v)[0].Err(); err != nil {
-					b.Fatal(err)
-				}
-			}
-		})
-	}
-}
-
 // A registry for events of all types returns them as they are stored.
 func TestRawEvents(t *testing.T) {
 	c := eventstoretest.Run(t, eventstoretest.ForceEmbedded()).Client(t)

@@ -1,13 +1,13 @@
 package typed
 
 import (
-	"encoding/json"
 	"fmt"
 	"reflect"
 	"slices"
 	"strings"
 
 	"github.com/goeventstore/eventstore/internal/base/jsonfields"
+	"github.com/goeventstore/eventstore/internal/base/jsonmember"
 )
 
 // A map or a jsontext.Value with the option embed holds the keys of an event that no field has. Its content is stored
@@ -49,15 +49,15 @@ func personalKeysOf(formats map[string]reflect.Type) (keys []string) {
 
 // checkUnknownKeys returns an error if an event has the key of a personal field among its unknown keys, as when an
 // upcaster has moved the field there.
-func (t *Type) checkUnknownKeys(all map[string]json.RawMessage) error {
+func (t *Type) checkUnknownKeys(all jsonmember.Object) error {
 	for _, personalKey := range t.personalKeys {
-		for key := range all {
-			if !strings.EqualFold(key, personalKey) {
+		for _, m := range all {
+			if !strings.EqualFold(m.Key, personalKey) {
 				continue
 			}
-			if receiver := receiverOf(t.goType, key); receiver.Key != key {
+			if receiver := receiverOf(t.goType, m.Key); receiver.Key != m.Key {
 				return fmt.Errorf("the key %q is tagged personal in a format of the event, but would be stored in plaintext "+
-					"from the field with the option embed: remove it there, and use a tagged field", key)
+					"from the field with the option embed: remove it there, and use a tagged field", m.Key)
 			}
 		}
 	}

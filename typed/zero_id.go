@@ -1,18 +1,19 @@
 package typed
 
 import (
-	"encoding/json"
 	"log/slog"
 	"reflect"
 
 	"github.com/google/uuid"
+
+	"github.com/goeventstore/eventstore/internal/base/jsonmember"
 )
 
 var zeroUUID = uuid.Nil.String()
 
 // logZeroIDs logs an error if an event has personal data but the person's ID was left unset, such as a zero UUID. The
 // data is then encrypted with the zero ID's key, so erasing the real person leaves it readable.
-func (t *Type) logZeroIDs(keys encrypter, v any, all map[string]json.RawMessage) {
+func (t *Type) logZeroIDs(keys encrypter, v any, all jsonmember.Object) {
 	event := indirect(reflect.ValueOf(v))
 	if !event.IsValid() {
 		return
@@ -20,7 +21,7 @@ func (t *Type) logZeroIDs(keys encrypter, v any, all map[string]json.RawMessage)
 
 	for _, f := range t.personal {
 		id := fieldOf(event, f.personIndex)
-		isAffected := isZeroID(id, all[f.person]) && hasData(fieldOf(event, f.index))
+		isAffected := isZeroID(id, all.Get(f.person)) && hasData(fieldOf(event, f.index))
 		// Only log, once per field: an application may use the zero ID on purpose, such as for anonymous users.
 		if isAffected && !f.hasLoggedZeroID.Swap(true) {
 			keys.logger().Error("an event has personal data, but the ID of the person is zero",
@@ -31,7 +32,7 @@ func (t *Type) logZeroIDs(keys encrypter, v any, all map[string]json.RawMessage)
 }
 
 // isZeroID reports whether a person's ID is an array or struct, such as a UUID, that was left unset.
-func isZeroID(id reflect.Value, encoded json.RawMessage) bool {
+func isZeroID(id reflect.Value, encoded []byte) bool {
 	if id.Kind() != reflect.Array && id.Kind() != reflect.Struct {
 		return false // 0 can be a real numeric ID, and an empty string was already rejected
 	}

@@ -15,3 +15,7 @@ type Options = options.Options
 
 // Open is the function behind subscription.Open, which passes it zero Options.
 var Open = accessors.Subscribe.(func(context.Context, *eventstore.Client, subscription.Config, Options) (*subscription.Subscription, error))
+
+// Arrived returns the events that wait in a subscription, including some that Recv may leave out. Call it between calls
+// of Recv. The result is valid until the next one, and must not be changed.
+var Arrived = accessors.Arrived.(func(*subscription.Subscription) []eventstore.ResolvedEvent)

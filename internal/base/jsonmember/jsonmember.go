@@ -1,11 +1,8 @@
-// Package jsonmember reads one member of a JSON object, such as the metadata of an event. A load does that for each
-// event, so the usual layouts need no parser and no allocation.
+// Package jsonmember reads and changes the members of a JSON object, such as the metadata of an event, without decoding
+// their values. A load reads one member of each event, so a Key finds it in the usual layouts without a parser.
 package jsonmember
 
-import (
-	"bytes"
-	"encoding/json"
-)
+import "bytes"
 
 // Key is the key of a member in its quotes. It is found only where it is written without escapes.
 type Key []byte
@@ -35,10 +32,7 @@ func (k Key) StringIn(object []byte) []byte {
 }
 
 func (k Key) parse(object []byte) []byte {
-	var members map[string]json.RawMessage
-	var text string
-	if json.Unmarshal(object, &members) != nil || json.Unmarshal(members[string(k[1:len(k)-1])], &text) != nil {
-		return nil
-	}
-	return []byte(text)
+	members, _ := Parse(object)
+	text, _ := Text(members.Get(string(k[1 : len(k)-1])))
+	return text
 }

@@ -42,6 +42,19 @@ func Each[T any](ctx context.Context, workers int, items []T, f func(context.Con
 	return Range(ctx, workers, len(items), func(ctx context.Context, i int) error { return f(ctx, items[i]) })
 }
 
+// Both calls two functions at the same time, and returns when both have. A panic of either reaches the caller.
+func Both(first, second func()) {
+	var outcome panics.Relay
+	var running sync.WaitGroup
+	running.Go(func() { outcome.Run(second) })
+	defer func() {
+		running.Wait()
+		outcome.Raise()
+	}()
+
+	first()
+}
+
 // Start calls each function in a goroutine. stop cancels their context, and waits until they have returned.
 func Start(ctx context.Context, functions ...func(context.Context)) (stop func()) {
 	ctx, cancel := context.WithCancel(ctx)

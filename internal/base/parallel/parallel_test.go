@@ -38,6 +38,15 @@ func TestTheFirstErrorCancelsTheOtherCalls(t *testing.T) {
 	require.ErrorIs(t, err, first)
 }
 
+func TestBothRunAtTheSameTime(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		startedAt := time.Now()
+		parallel.Both(func() { time.Sleep(time.Second) }, func() { time.Sleep(2 * time.Second) })
+		require.Equal(t, 2*time.Second, time.Since(startedAt))
+	})
+	require.PanicsWithValue(t, "broken", func() { parallel.Both(func() {}, func() { panic("broken") }) })
+}
+
 func TestAPanicReachesTheCaller(t *testing.T) {
 	require.PanicsWithValue(t, "broken", func() {
 		_ = parallel.Range(t.Context(), 2, 3, func(context.Context, int) error { panic("broken") })

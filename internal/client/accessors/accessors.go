@@ -23,8 +23,11 @@ var (
 	AddNote             any
 )
 
-// Subscribe is set by package subscription, for package subscribe.
-var Subscribe any
+// Package subscription sets these functions, for package subscribe.
+var (
+	Subscribe any
+	Arrived   any
+)
 
 // Pager is the result of NewPager. C is eventstore.Checkpoint, and P is eventstore.Page.
 type Pager[C, P any] interface {

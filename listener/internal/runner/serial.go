@@ -8,6 +8,7 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/app/ordering"
+	"github.com/goeventstore/eventstore/internal/app/upcoming"
 	"github.com/goeventstore/eventstore/listener/internal/eventinfo"
 	"github.com/goeventstore/eventstore/listener/internal/problems"
 	"github.com/goeventstore/eventstore/listener/internal/timing"
@@ -20,6 +21,8 @@ type serial struct {
 	hooks stepHooks                  // made once, because that allocates
 	next  gathered                   // during readAhead, it belongs to the goroutine that reads
 	spare []eventstore.ResolvedEvent // the slice of the previous batch, kept for reuse
+
+	upcoming upcoming.Events // what the handler can see of the next events
 }
 
 func newSerial(s *session) *serial {
@@ -29,6 +32,7 @@ func newSerial(s *session) *serial {
 // loop receives events, passes them to the handler, and saves the checkpoint when that is due. It returns when the
 // listener stops or pauses, or an error ends this subscription.
 func (s *serial) loop(ctx context.Context) error {
+	ctx = upcoming.With(ctx, &s.upcoming)
 	defer func() { s.cancelWait() }()
 	s.stopSaveTimer()
 	s.onNotice = func(n subscription.Notice) { s.receiveNotice(ctx, n) }
@@ -104,6 +108,13 @@ func (s *serial) readsAhead() bool { return s.sink.batching().readsAhead && !s.i
 
 // handleEvents takes steps until the checkpoint has passed all events.
 func (s *serial) handleEvents(ctx context.Context, events []eventstore.ResolvedEvent) error {
+	var later []eventstore.ResolvedEvent
+	if !s.sink.batching().readsAhead { // otherwise another goroutine may be receiving
+		later = s.reader.sub.Arrived()
+	}
+	s.upcoming.Show(events, later)
+	defer s.upcoming.Hide()
+
 	for {
 		events = s.dropPassed(events)
 		if len(events) == 0 {
