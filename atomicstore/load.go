@@ -40,6 +40,10 @@ func (m scopeModel) SaveHalfway(ctx context.Context, scope string, p *scopeState
 }
 
 func (m scopeModel) Snapshots(ctx context.Context, scope string) engine.SnapshotSearch[*scopeState] {
+	if m.snapshots == "" {
+		return engine.SnapshotSearch[*scopeState]{}
+	}
+
 	found, failed := m.loadSnapshot(ctx, scope)
 	if failed != nil && ctx.Err() == nil {
 		m.logger().WarnContext(ctx, "cannot read a snapshot", slog.String("stream", m.snapshotStream(scope)), slog.Any("err", failed))

@@ -77,12 +77,12 @@ func (v *viewCore) readWithTimeout(ctx context.Context, limit time.Duration, nam
 		timer := time.AfterFunc(limit, func() { cancel(errSnapshotTimeout) })
 		defer timer.Stop()
 
-		for s, err := range v.readSnapshots(limited, name) {
+		for s, err := range v.cfg.Snapshots.Snapshots(limited, name) {
 			timer.Stop()
 			if err != nil {
 				v.outage.recordTimeout(ctx, limited)
 			}
-			if !yield(s, err) {
+			if !yield(s, withTimeoutCause(limited, err)) {
 				return
 			}
 			timer.Reset(limit)

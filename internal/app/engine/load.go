@@ -55,7 +55,7 @@ type Model[S State] interface {
 	Invalidate(key string)
 }
 
-// SnapshotSearch finds the snapshots for one load.
+// SnapshotSearch finds the snapshots for one load. The zero value is for a model that stores none.
 type SnapshotSearch[S State] struct {
 	// States yields the states of the snapshots that end at the event until or before it, and that may be used for a
 	// purpose, the best first. It logs what it cannot read, yields that error, and goes on.
@@ -171,11 +171,8 @@ func (l *Loader[S]) loadOnce(ctx context.Context, key string, r *Replay[S]) (nex
 		defer func() { search.End(err) }()
 	}
 
-	for stored, err := range search.States(r.Until, ToContinue) {
-		if err != nil {
-			continue
-		}
-		if next, err := l.Advance(ctx, key, stored, r); !IsBadStart(err) {
+	if search.States != nil {
+		if next, err := l.continueSnapshot(ctx, key, r, search); !IsBadStart(err) {
 			return next, err
 		}
 	}
@@ -187,6 +184,21 @@ func (l *Loader[S]) loadOnce(ctx context.Context, key string, r *Replay[S]) (nex
 	return next, err
 }
 
+// continueSnapshot is Advance for the best snapshot that can be continued. Without one, the error is ErrOtherEvents.
+func (l *Loader[S]) continueSnapshot(
+	ctx context.Context, key string, r *Replay[S], search SnapshotSearch[S],
+) (none S, _ error) {
+	for stored, err := range search.States(r.Until, ToContinue) {
+		if err != nil {
+			continue
+		}
+		if next, err := l.Advance(ctx, key, stored, r); !IsBadStart(err) {
+			return next, err
+		}
+	}
+	return none, ErrOtherEvents
+}
+
 // loadTruncated builds the state of a stream whose oldest events are deleted, as the error truncated says.
 func (l *Loader[S]) loadTruncated(
 	ctx context.Context, key string, r *Replay[S], search SnapshotSearch[S], truncated error,
@@ -194,7 +206,7 @@ func (l *Loader[S]) loadTruncated(
 	// The events after a snapshot can be gone too, because another process has just stored a newer one. So search again
 	// for as long as that finds a newer one.
 	var unusable error
-	for tried, newest := int64(-2), int64(-1); newest > tried; {
+	for tried, newest := int64(-2), int64(-1); newest > tried && search.States != nil; {
 		tried = newest
 		unusable = nil
 		for stored, err := range search.States(r.Until, ToReplaceEvents) {

@@ -126,7 +126,7 @@ func (s search) readAhead(ctx context.Context, in *index) (*index, error) {
 // PageSize events if it has a deleted event or a tombstone, or if a read has failed.
 func (s search) readPages(ctx context.Context, first, count, connection int64) ([]findings, error) {
 	pages := make([]findings, count)
-	err := parallel.Range(withoutSharedPage(ctx, s.streams, s.stream), len(pages), len(pages), func(ctx context.Context, i int) error {
+	err := parallel.Range(withoutSharedPage(ctx), len(pages), len(pages), func(ctx context.Context, i int) error {
 		from := first + int64(i)*PageSize
 		span := Span{First: from, Until: from + PageSize - 1}
 		_, err := s.streams.Read(ctx, s.stream, Watermark{Last: from - 1}, span, func(events []eventstore.ResolvedEvent) error {
