@@ -1,21 +1,18 @@
 package atomicstore_test
 
 import (
-	"runtime/debug"
-	"slices"
 	"strconv"
 	"testing"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/goeventstore/eventstore/eventstoretest"
+	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 )
 
 // The server runs in this process, so the test subtracts the allocations of a loop that makes the same requests.
 func TestAllocRequestOnANewScope(t *testing.T) {
-	if info, _ := debug.ReadBuildInfo(); slices.Contains(info.Settings, debug.BuildSetting{Key: "-race", Value: "true"}) {
-		t.Skip("the race detector allocates too")
-	}
+	testenv.SkipUnderRace(t)
 
 	srv := eventstoretest.Run(t, eventstoretest.ForceEmbedded())
 	client, s := srv.Client(t), open(t, srv)

@@ -9,13 +9,12 @@ import (
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/eventsrc"
 	"github.com/goeventstore/eventstore/eventstoretest"
+	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 )
 
 // The server runs in this process, so the test subtracts the allocations of the three requests that the command needs.
 func TestAllocColdCommandWithASnapshot(t *testing.T) {
-	if isRaceBuild() {
-		t.Skip("the race detector allocates too")
-	}
+	testenv.SkipUnderRace(t)
 
 	const runs = 200
 	ctx := t.Context()
