@@ -20,7 +20,8 @@ type pageSource struct {
 	own sharedpages.Pager // nil until the first restart
 }
 
-// restart replaces the pager after a confirmation, because no page from before it may say where the stream ends.
+// restart replaces the pager. That is needed after a confirmation, because no page from before it may say where the
+// stream ends. Only a pager that Prefetch has started follows that rule by itself.
 func (p *pageSource) restart(pager sharedpages.Pager) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

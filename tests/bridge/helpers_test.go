@@ -207,6 +207,10 @@ var (
 	notLeader    = rpc.NewStatus(rpc.NotFound, "Leader info available", "exception", "not-leader", "leader-endpoint-host", "other", "leader-endpoint-port", "2113")
 )
 
+func caughtUp(at *rpcpb.ReadReply_CaughtUp) *rpcpb.ReadReply {
+	return &rpcpb.ReadReply{Content: &rpcpb.ReadReply_CaughtUp_{CaughtUp: at}}
+}
+
 func lastNumber(n uint64) *rpcpb.ReadReply {
 	return &rpcpb.ReadReply{Content: &rpcpb.ReadReply_LastNumber{LastNumber: n}}
 }

@@ -19,6 +19,7 @@ import (
 
 	es "github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/protocol/rpc"
+	"github.com/goeventstore/eventstore/internal/protocol/rpc/rpcpb"
 	"github.com/goeventstore/eventstore/internal/testkit/grpcproxy"
 	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 	"github.com/goeventstore/eventstore/persistent"
@@ -298,7 +299,7 @@ func TestAGRPCStatusOfAProxyIsAnInterruption(t *testing.T) {
 					return nil
 				}
 				calls.Add(1)
-				c.send(confirmation)
+				c.send(confirmation, caughtUp(&rpcpb.ReadReply_CaughtUp{Number: new(int64)}))
 				select {
 				case <-time.After(15 * time.Second):
 				case <-c.Context().Done():

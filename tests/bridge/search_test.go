@@ -36,6 +36,11 @@ func slowNode(lastMatches bool) script {
 		o := c.readOptions()
 		before, left := min(max(o.GetAll().GetPosition().GetCommit(), 1)-1, 100*slowEvents)/100, o.GetCount()
 		switch {
+		case o.GetAll().GetEnd() != nil && o.GetSubscribe() != nil:
+			end := &rpcpb.Position{Commit: 100 * slowEvents, Prepare: 100 * slowEvents}
+			c.send(confirmation, caughtUp(&rpcpb.ReadReply_CaughtUp{Position: end}))
+			<-c.Context().Done()
+			return nil
 		case o.GetAll().GetEnd() != nil:
 			before = slowEvents
 		case o.GetSubscribe() != nil:

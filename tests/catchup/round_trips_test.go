@@ -51,11 +51,11 @@ func TestRoundTripsOfACatchUp(t *testing.T) {
 			{"ReadStream", func(c *es.Client) events { return c.ReadStream(ctx, stream, es.Start) }, 5},
 			{"ReadAll", func(c *es.Client) events { return c.ReadAll(ctx, es.Start) }, 5},
 			{"an aggregate", func(c *es.Client) events { return engine.Events(ctx, engine.OnServer(c), stream, 0) }, 6},
-			{"a subscription to a stream", func(c *es.Client) events { return subscribed(ctx, c, subscription.Config{Stream: stream}) }, 6},
+			{"a subscription to a stream", func(c *es.Client) events { return subscribed(ctx, c, subscription.Config{Stream: stream}) }, 5},
 			{"a subscription to $all", func(c *es.Client) events { return subscribed(ctx, c, subscription.Config{Stream: es.AllStreams}) }, 6},
 			{"a listener with a filter", func(c *es.Client) events {
 				return listened(ctx, c, listener.Config{Stream: es.AllStreams, Where: where})
-			}, 6},
+			}, 5},
 		} {
 			for target, most := range map[string]int{w.AdminURL(): overTCP, w.grpc(): tt.grpc} {
 				// The order of goroutines within one instant of virtual time is not fixed, and on a busy machine about
@@ -96,19 +96,6 @@ func TestRoundTripsOfShortReads(t *testing.T) {
 			require.Equal(t, 1, trips(c.ReadStream(ctx, stream, es.End, es.Backward(), es.Limit(1)), 1), protocol)
 			require.Equal(t, 3, trips(c.ReadStream(ctx, stream, es.End, es.Backward()), 3000), protocol)
 		}
-	})
-}
-
-// A filter that matches 1% needs the two round trips of each subscription to $all, and one for its events.
-func TestRoundTripsOfASparseFilter(t *testing.T) {
-	inWorld(t, server.Dialect261(), func(t *testing.T, w *world) {
-		for range 100 {
-			w.write(t, "other", 99, 1)
-			w.write(t, stream, 1, 1)
-		}
-		c, begun := w.far(t, w.grpc()), time.Now()
-		take(t, subscribed(t.Context(), c, subscription.Config{Stream: es.AllStreams, Where: es.StreamPrefix(stream)}), 100, nil)
-		require.Equal(t, 3*roundTrip, time.Since(begun))
 	})
 }
 

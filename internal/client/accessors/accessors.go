@@ -4,6 +4,8 @@
 package accessors
 
 import (
+	"context"
+
 	"github.com/goeventstore/eventstore/internal/client/fingerprint"
 	"github.com/goeventstore/eventstore/internal/client/paging"
 )
@@ -33,4 +35,9 @@ var (
 type Pager[C, P any] interface {
 	paging.Pager[C, P]
 	fingerprint.Checker[C]
+
+	// Prefetch requests the first page of a read of $all, and does not wait for it. The caller must call Close. A
+	// Read from there gets the events of that page, unless the client has reconnected. The pager asks again before it
+	// reports an end or a rejection, so those are never older than the first Read.
+	Prefetch(ctx context.Context, from C)
 }

@@ -147,10 +147,38 @@ func (r *request) awaitConfirmation(c *call, err error) (*call, error) {
 	}
 
 	c.buffer = make([]byte, 0, idleBuffer)
-	err = r.receive(c)
-	if err == nil && r.got.Content == rpc.HasConfirmation {
+	return r.expect(c, rpc.HasConfirmation)
+}
+
+// namesEnd reports whether the node's message "caught up" says which event number or position it has reached.
+func (b *Bridge) namesEnd() bool {
+	isLate2410 := b.Since(24, 10, 5) && !b.Since(25, 0, 0)
+	return isLate2410 || b.Since(25, 0, 1)
+}
+
+// usesNamedEnd reports whether a confirmation gets its end from that message, which saves a read. The gateway does not
+// wait for it, because it can resume an interrupted call only once it has confirmed.
+func (b *Bridge) usesNamedEnd() bool { return b.cfg.OwnClient && b.namesEnd() }
+
+// subscribeFromEnd opens a subscription whose options start at the end. If usesNamedEnd is true, it leaves the number
+// or the position of that end in r.got. The caller must close the call.
+func (r *request) subscribeFromEnd(ctx context.Context, o *readOptions) (*call, error) {
+	c, err := r.awaitConfirmation(r.openRead(ctx, o, subscribing))
+	if err != nil || !r.usesNamedEnd() {
+		return c, err
+	}
+
+	// The node sends this right after the confirmation, with the same end that it would confirm over TCP.
+	return r.expect(c, rpc.HasCaughtUp)
+}
+
+// expect receives the next message of a subscription, and closes the call unless that has the given content.
+func (r *request) expect(c *call, content rpc.Content) (*call, error) {
+	err := r.receive(c)
+	if err == nil && r.got.Content == content {
 		return c, nil
 	}
+
 	c.close()
 	if kind, _ := kindOf(err); kind != noStatus || errors.Is(err, ErrNoReply) {
 		return nil, err
@@ -293,16 +321,19 @@ func (r *request) subscribeToStream(ctx context.Context, stream string, resolve 
 	return err
 }
 
-// subscribeToEnd subscribes to a stream's new events, and confirms that to the client with the last event number. It
-// subscribes before it looks up that number, or an event written in between would be missed. The caller must close c.
+// subscribeToEnd subscribes to a stream's new events, and confirms that to the client with the last event number. The
+// caller must close c.
 func (r *request) subscribeToEnd(ctx context.Context, stream string, resolve bool) (c *call, last int64, err error) {
-	c, err = r.awaitConfirmation(r.openRead(ctx, inStream(stream, -1, readFlags{resolveLinks: resolve}), subscribing))
+	c, err = r.subscribeFromEnd(ctx, inStream(stream, -1, readFlags{resolveLinks: resolve}))
 	switch kind, _ := kindOf(err); {
 	case kind == deleted:
 		last = messages.DeletedNumber
 	case err != nil:
 		return nil, -1, err
+	case r.usesNamedEnd():
+		last = r.got.Number
 	default:
+		// Look up the number only after the confirmation, or an event written in between would be missed.
 		last, err = r.lastNumber(ctx, stream)
 		if err != nil {
 			c.close()
@@ -331,23 +362,30 @@ func (r *request) subscribeToAll(ctx context.Context, resolve bool, filter *rpcp
 		f.index = filter
 	}
 	f.open = func(ctx context.Context) (*call, error) {
+		// The end that a node names can be an event that $all hides. The client's filtered pages get past that, see
+		// knownLogEnd. Other pages would end before it, which looks like a node that lags.
+		if filter != nil && f.index == nil && r.usesNamedEnd() && !r.subscription.confirmed {
+			c, err := r.subscribeFromEnd(ctx, filtered(inAll(endOfAll, readFlags{resolveLinks: resolve}), filter))
+			if err != nil {
+				return nil, err
+			}
+
+			end := Position{Commit: r.got.Commit, Prepare: r.got.Prepare}
+			r.recordLogEnd(end)
+			next = r.confirmAll(f, end, end)
+			return c, nil
+		}
+
 		start, logEnd, err := r.startOfSubscription(ctx, f, next)
 		if err != nil {
 			return nil, err
 		}
 
 		c, err := r.awaitConfirmation(r.openRead(ctx, afterEvent(start, resolve, filter), subscribing))
-		if err != nil || r.subscription.confirmed {
-			return c, err
+		if err == nil && !r.subscription.confirmed {
+			next = r.confirmAll(f, start, logEnd)
 		}
-
-		next = start.Marker()
-		if start == endOfAll {
-			next = Position{}
-		}
-		f.end.Store(start.Commit)
-		r.confirm(messages.SubscriptionConfirmation, &pb.SubscriptionConfirmation{LastCommitPosition: &logEnd.Commit})
-		return c, nil
+		return c, err
 	}
 
 	f.push = func() bool {
@@ -380,6 +418,18 @@ func (r *request) subscribeToAll(ctx context.Context, resolve bool, filter *rpcp
 	}
 
 	return r.follow(ctx, f)
+}
+
+// confirmAll confirms a subscription to $all that starts after the event at start, or at the beginning for (-1, -1).
+// It returns the position from which the client needs events.
+func (r *request) confirmAll(f *feed, start, logEnd Position) (next Position) {
+	f.end.Store(start.Commit)
+	r.confirm(messages.SubscriptionConfirmation, &pb.SubscriptionConfirmation{LastCommitPosition: &logEnd.Commit})
+
+	if start == endOfAll {
+		return Position{}
+	}
+	return start.Marker()
 }
 
 // startOfSubscription returns the log position after which a subscription to the whole log should start. For a new
