@@ -11,7 +11,7 @@ import (
 )
 
 // link wraps an HTTP/2 connection, above TLS, to see what net/http does not report: a GOAWAY, or the loss of an idle
-// connection. It also drops outgoing frames that would make some servers hang up.
+// connection. It also drops outgoing frames that would make some servers hang up, and sends a request in one write.
 type link struct {
 	net.Conn
 	b      *Bridge
@@ -25,13 +25,16 @@ type link struct {
 	// Only Write uses these fields. net/http calls it from one goroutine at a time.
 	out               frameScanner
 	reset, resetEarly map[uint32]bool // are the newer and the older IDs of HTTP/2 streams that we canceled
+	held              []byte          // frames that wait for the next write
 }
 
 // HTTP/2 constants from RFC 9113.
 const (
 	preface           = "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
 	frameHeaderSize   = 9
+	windowUpdateSize  = frameHeaderSize + 4
 	frameData         = 0x0
+	frameHeaders      = 0x1
 	frameReset        = 0x3
 	frameSettings     = 0x4
 	frameGoAway       = 0x7
@@ -78,8 +81,13 @@ func (l *link) Read(b []byte) (int, error) {
 // frames are never split.
 func (l *link) Write(b []byte) (int, error) {
 	var kept []byte
-	done := 0 // b[:done] is already handled: either copied to kept, or dropped
+	done := 0     // b[:done] is already handled: either copied to kept, or dropped
+	holdable := 0 // b[:holdable] has whole frames that can wait
 	l.out.scan(b, func(frameType byte, stream uint32, start, end int) {
+		if start == holdable && end <= len(b) && l.mayHold(frameType, b[start:end]) {
+			holdable = end
+		}
+
 		isObsolete := frameType == frameWindowUpdate && (l.reset[stream] || l.resetEarly[stream])
 		switch {
 		case frameType == frameReset:
@@ -93,17 +101,51 @@ func (l *link) Write(b []byte) (int, error) {
 		}
 	})
 
-	if done == 0 {
-		n, err := l.Conn.Write(b)
-		return n, l.failed(err)
-	}
-	kept = append(kept, b[done:]...)
-	if len(kept) > 0 {
-		if _, err := l.Conn.Write(kept); err != nil {
-			return 0, l.failed(err)
+	switch {
+	case done > 0:
+		if _, err := l.writeAfterHeld(append(kept, b[done:]...)); err != nil {
+			return 0, err
 		}
+	case holdable == len(b):
+		l.held = append(l.held, b...)
+	default:
+		return l.writeAfterHeld(b)
 	}
 	return len(b), nil
+}
+
+// maxHeldWindow is the most that a held WINDOW_UPDATE may add. It is a small part of each window, so a node that runs
+// out of window has sent enough to cause another update, which then takes the held ones along.
+const maxHeldWindow = 16 << 10
+
+// mayHold reports whether a frame can wait for the next write. That saves the client a system call, and the node a
+// wake-up. net/http would otherwise need three writes for a short read: its headers, its request and a WINDOW_UPDATE.
+func (l *link) mayHold(frameType byte, frame []byte) bool {
+	switch frameType {
+	case frameHeaders:
+		// net/http follows them with the request or with a reset. Only a two-way call may have no request yet.
+		return l.b.openingTwoWay.Load() == 0
+	case frameWindowUpdate:
+		isSmall := len(frame) == windowUpdateSize && binary.BigEndian.Uint32(frame[frameHeaderSize:]) <= maxHeldWindow
+		return isSmall && len(l.held) == 0
+	}
+	return false
+}
+
+// writeAfterHeld writes the held frames and b in one piece. It returns how many bytes of b it has written.
+func (l *link) writeAfterHeld(b []byte) (int, error) {
+	held := len(l.held)
+	if held > 0 {
+		b = append(l.held, b...)
+		l.held = emptied(b, idleKept)
+	}
+	if len(b) == 0 {
+		return 0, nil
+	}
+
+	// net/http resumes a failed write only if n is positive, so the rest of the held frames is never needed.
+	n, err := l.Conn.Write(b)
+	return max(0, n-held), l.failed(err)
 }
 
 // Close closes the connection, and requests a probe unless there was a GOAWAY. net/http calls it, for example after a

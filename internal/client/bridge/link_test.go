@@ -47,6 +47,43 @@ func TestNoWindowUpdateFollowsAReset(t *testing.T) {
 	require.LessOrEqual(t, len(l.reset)+len(l.resetEarly), 2*maxResets)
 }
 
+func TestWhichFramesWaitForTheNextWrite(t *testing.T) {
+	t.Parallel()
+	headers := http2Frame(frameHeaders, 1, 0x83)
+	request := http2Frame(frameData, 1, 0, 0, 0, 0, 0)
+	update := http2Frame(frameWindowUpdate, 0, 0, 0, 16, 0)
+
+	for name, tt := range map[string]struct {
+		frames    [][]byte // the argument of each write
+		hasTwoWay bool
+		held      int // how many of the last writes are held
+	}{
+		"headers":                   {frames: [][]byte{headers}, held: 1},
+		"an update and headers":     {frames: [][]byte{update, headers}, held: 2},
+		"a whole call":              {frames: [][]byte{update, headers, request}},
+		"headers and their reset":   {frames: [][]byte{headers, http2Frame(frameReset, 1, 0, 0, 0, 8)}},
+		"headers of a two-way call": {frames: [][]byte{update, headers}, hasTwoWay: true},
+		"two updates":               {frames: [][]byte{update, update}},
+		"a large update":            {frames: [][]byte{http2Frame(frameWindowUpdate, 0, 0, 0, 64, 1)}},
+		"updates of two windows":    {frames: [][]byte{slices.Concat(update, http2Frame(frameWindowUpdate, 1, 0, 0, 16, 0))}, held: 1},
+	} {
+		b := new(Bridge)
+		if tt.hasTwoWay {
+			b.openingTwoWay.Add(1)
+		}
+		nc := new(recordedConn)
+		l := newLink(b, nc)
+
+		all := append([][]byte{[]byte(preface)}, tt.frames...)
+		for _, frame := range all {
+			n, err := l.Write(frame)
+			require.NoError(t, err, name)
+			require.Equal(t, len(frame), n, name)
+		}
+		require.Equal(t, slices.Concat(all[:len(all)-tt.held]...), nc.written.Bytes(), name)
+	}
+}
+
 // failingConn fails each write.
 type failingConn struct {
 	net.Conn

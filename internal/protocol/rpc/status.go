@@ -108,7 +108,12 @@ func escape(text string, percent bool) string {
 
 // ReadStatus returns the status in the headers or the trailers of a reply, or nil if they have none.
 func ReadStatus(h http.Header) *Status {
-	code, err := strconv.ParseInt(h.Get("Grpc-Status"), 10, 32)
+	number := h.Get("Grpc-Status")
+	if number == "" { // as in the headers of each call that succeeds, for which ParseInt would allocate an error
+		return nil
+	}
+
+	code, err := strconv.ParseInt(number, 10, 32)
 	if err != nil {
 		return nil //nolint:nilerr // a header without a number is no status
 	}
