@@ -57,8 +57,8 @@ type codecCase struct {
 	typed, byHand func() error
 }
 
-func codecCases(t testing.TB) []codecCase {
-	t.Helper()
+func codecCases(tb testing.TB) []codecCase {
+	tb.Helper()
 	r := timedEvents.Personal(typed.CachedKeys(typed.MemoryKeys(), time.Hour))
 	cause := eventstore.ResolvedEvent{Event: &eventstore.Event{
 		ID:       uuid.New(),
@@ -66,10 +66,10 @@ func codecCases(t testing.TB) []codecCase {
 	}}
 
 	encoding := encodingCase("personal", 32, r, aSignUp)
-	decoding := decodingCase(t, "personal", 16, r, aSignUp)
+	decoding := decodingCase(tb, "personal", 16, r, aSignUp)
 	key := typed.NewKey()
 	var sealed []byte
-	require.NoError(t, sealByHand(key, aSignUp, &sealed))
+	require.NoError(tb, sealByHand(key, aSignUp, &sealed))
 
 	return []codecCase{
 		encodingCase("plain", 4, timedEvents, anOrder),
@@ -81,7 +81,7 @@ func codecCases(t testing.TB) []codecCase {
 			typed:       func() error { return timedEvents.Encode(anOrder).CausedBy(cause).With("user", "ann")[0].Err() },
 			byHand:      func() error { return encodeWithCause(anOrder, cause.Event) },
 		},
-		decodingCase(t, "plain", 6, timedEvents, anOrder),
+		decodingCase(tb, "plain", 6, timedEvents, anOrder),
 		decoding,
 		{"Encode/AES", encoding.allocations, encoding.typed, func() error { return sealByHand(key, aSignUp, new([]byte)) }},
 		{"Decode/AES", decoding.allocations, decoding.typed, func() error { return openByHand(key, sealed, new(signedUp)) }},
@@ -102,7 +102,7 @@ func newGCM(key typed.Key) cipher.AEAD {
 
 func sealByHand(key typed.Key, v signedUp, into *[]byte) (err error) {
 	gcm := newGCM(key)
-	seal := func(text string) []byte { return gcm.Seal(nil, nil, []byte(text), nil) } //nolint:gosec // the nonce is random
+	seal := func(text string) []byte { return gcm.Seal(nil, nil, []byte(text), nil) }
 	*into, err = json.Marshal(sealedSignUp{v.Customer, seal(v.Name), seal(v.Email), seal(v.Address)})
 	return err
 }
@@ -160,10 +160,10 @@ func encodeWithCause(v any, cause *eventstore.Event) error {
 	return err
 }
 
-func decodingCase[T any](t testing.TB, name string, allocations float64, r *typed.Registry[any], v T) codecCase {
-	t.Helper()
+func decodingCase[T any](tb testing.TB, name string, allocations float64, r *typed.Registry[any], v T) codecCase {
+	tb.Helper()
 	plaintext, err := json.Marshal(v)
-	require.NoError(t, err)
+	require.NoError(tb, err)
 	encoded := r.Encode(v)[0]
 	stored := eventstore.ResolvedEvent{Event: &eventstore.Event{Type: encoded.Type, JSON: true, Data: encoded.Data}}
 
