@@ -18,7 +18,7 @@ func (r *request) runValidation(parent context.Context, t *engine.Turn[round]) (
 
 	if parent.Err() == nil && !r.calls.isClosed.Load() {
 		// Requests take turns, so without a limit a validation that hangs would block all others for the scope.
-		t.CallWithin(ctx, func() { rejection = r.validate(ctx, r.own(&r.after.folded)) })
+		t.CallWithin(ctx, func() { rejection = r.validate(ctx, r.own(&r.after.folded)) }) //nolint:contextcheck // ctx wraps parent
 	}
 
 	switch {

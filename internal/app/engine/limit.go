@@ -21,7 +21,7 @@ func (e *Engine[S]) beginLimit(ctx context.Context, c *caller[S]) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 
-	c.limit.ctx = ctx
+	c.limit.ctx = ctx //nolint:fatcontext // endLimit removes it again
 	if q := e.queues[c.Stream]; q != nil && q.watch != nil {
 		e.enforceLimit(c)
 	}

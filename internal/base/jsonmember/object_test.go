@@ -48,6 +48,6 @@ func FuzzObject(f *testing.F) {
 		require.NoError(t, err)
 		gotJSON, err := json.Marshal(json.RawMessage(got.JSON())) // this compacts the values, as it does for the map
 		require.NoError(t, err)
-		require.Equal(t, string(wantJSON), string(gotJSON))
+		require.Equal(t, string(wantJSON), string(gotJSON)) //nolint:testifylint // the order of the keys counts too
 	})
 }
