@@ -338,6 +338,9 @@ func TestAnErasureTakesFiveRoundTrips(t *testing.T) {
 			require.NoError(t, err)
 		}
 
+		_, err := client.Append(t.Context(), "erasures", eventstore.NoStream, paymentEvents.Encode(payerForgotten{"6"}))
+		require.NoError(t, err)
+
 		start := time.Now()
 		require.NoError(t, keys.Erase(t.Context(), "7"))
 		require.EqualValues(t, 3, time.Since(start)/roundTrip)
