@@ -96,6 +96,6 @@ func (c sagaCategory) Update(ctx context.Context, key, id string, decide func(va
 }
 
 func (c sagaCategory) HasID(ctx context.Context, key, id string) (bool, error) {
-	result, err := c.stream.findOutcome(ctx, c.streamKey(key), id, nil)
-	return result.Repeated, err
+	search, err := c.stream.searchOutcome(ctx, c.streamKey(key), id, nil)
+	return search.result.Repeated, err
 }

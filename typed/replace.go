@@ -88,12 +88,16 @@ func (r *Registry[E]) withReplacement(e *eventstore.Event) *eventstore.Event {
 
 // withSecretsOf returns data with the encrypted values that stored has for the personal fields of the type.
 func (t *Type) withSecretsOf(stored, data []byte) []byte {
-	from, _ := jsonmember.Parse(stored)
-	into, isObject := jsonmember.Parse(data)
-	if len(t.personal) == 0 || !isObject {
+	if len(t.personal) == 0 {
 		return data
 	}
 
+	into, isObject := jsonmember.Parse(data)
+	if !isObject {
+		return data
+	}
+
+	from, _ := jsonmember.Parse(stored)
 	for _, f := range t.personal {
 		if key, isFound := t.storedKeyOf(f, from); isFound {
 			into.Delete(f.key)

@@ -40,7 +40,7 @@ func (k *keys) readAll(ctx context.Context, people []string) (map[string][]byte,
 	into := make([]any, len(people))
 	found := make([][]byte, len(people))
 	for i, person := range people {
-		columns[i] = fmt.Sprintf(`(SELECT secret FROM "%s" WHERE person = %s)`, k.table, k.placeholder(i+1))
+		columns[i] = fmt.Sprintf(`(SELECT secret FROM "%s" WHERE person = %s)`, k.table, placeholder(k.db.SQLite, i+1))
 		args[i] = person
 		into[i] = &found[i]
 	}
@@ -56,8 +56,8 @@ func (k *keys) readAll(ctx context.Context, people []string) (map[string][]byte,
 	return secrets, nil
 }
 
-func (k *keys) placeholder(number int) string {
-	if k.db.SQLite {
+func placeholder(isSQLite bool, number int) string {
+	if isSQLite {
 		return "?"
 	}
 	return fmt.Sprint("$", number)

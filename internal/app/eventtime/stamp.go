@@ -4,6 +4,8 @@ import (
 	"bytes"
 	"encoding/json"
 	"time"
+
+	"github.com/goeventstore/eventstore/internal/base/jsonmember"
 )
 
 // Stamp returns a copy of an event's metadata with t as its last key, in place of any time that it has. It reports
@@ -37,10 +39,9 @@ func otherMembers(metadata []byte) (members []byte, isObject bool) {
 	}
 
 	if bytes.Contains(object, member) {
-		var all map[string]json.RawMessage
-		_ = json.Unmarshal(object, &all) // neither call can fail for a valid object
-		delete(all, Key)
-		object, _ = json.Marshal(all)
+		all, _ := jsonmember.Parse(object)
+		all.Delete(Key)
+		object = all.JSON()
 	}
 	return bytes.TrimSpace(object[1 : len(object)-1]), true
 }
