@@ -1,4 +1,4 @@
-# Runs chief in Kubernetes. docs/programs/chief/deploy.md explains the parts, and what to change.
+# Runs chief in Kubernetes. chief/docs/deploy.md explains the parts, and what to change.
 apiVersion: apps/v1
 kind: Deployment
 metadata:

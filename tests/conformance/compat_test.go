@@ -29,7 +29,7 @@ const (
 	// compatFolder has one file for each version of the real server and each protocol.
 	compatFolder = "../../testdata/compat"
 	// compatPage is the page of the manual that lists the results, relative to the root of the repository.
-	compatPage = "docs/appendix/what-is-tested.md"
+	compatPage = "docs/reference/servers.md"
 )
 
 // The results of a test. After "skipped: " comes the reason.

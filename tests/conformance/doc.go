@@ -9,7 +9,7 @@
 //
 // GOEVENTSTORE_TEST_CLUSTER names a real cluster, and GOEVENTSTORE_TEST_CLUSTER_CTL names a program that kills and
 // starts its nodes. If GOEVENTSTORE_TEST_COMPAT is set, a run against a real server writes its results to
-// testdata/compat, and docs/appendix/what-is-tested.md presents them.
+// testdata/compat, and docs/reference/servers.md presents them.
 //
 // TestReplay sends the requests from recordings of real servers to the embedded server and compares every field of the
 // replies. The recordings are in testdata/captures, where manifest.tsv specifies how each one is replayed, which lines

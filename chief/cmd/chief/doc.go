@@ -13,7 +13,7 @@
 // With --connect, events are stored on the server or cluster in that connection string, under the name in
 // COS_SERVICE_NAME, which is then required. With --db or --memory, chief runs an embedded server without a port, which
 // keeps them in a directory or in memory. The variables CHIEF_CONNECT, CHIEF_DB and CHIEF_MEMORY are equivalent to
-// these flags, and docs/programs/chief/README.md in the repository lists all other variables. "chief run" is an alias
+// these flags, and chief/README.md in the repository lists all other variables. "chief run" is an alias
 // for compose files that were written for Chief of State.
 //
 // chief has no passwords, so it listens on 127.0.0.1 unless COS_ADDRESS names another address.
@@ -29,7 +29,7 @@
 //	chief readside [--address HOST:PORT] list | offset | pause | resume | skip | restart | to-end | skipped | replay | forget
 //
 // readside inspects and controls the read sides of a running "chief serve". The address can also be set in
-// CHIEF_ADDRESS. See docs/programs/chief/read-sides.md.
+// CHIEF_ADDRESS. See chief/docs/read-sides.md.
 //
 // # backup and scavenge
 //
@@ -37,7 +37,7 @@
 //	chief scavenge [--address HOST:PORT]
 //
 // These commands maintain the database of a running "chief serve --db", which must have been started with
-// CHIEF_MANAGER_ADDRESS. They take the same TLS flags as readside. See docs/programs/chief/restore.md.
+// CHIEF_MANAGER_ADDRESS. They take the same TLS flags as readside. See chief/docs/restore.md.
 //
 // # import
 //

@@ -86,7 +86,7 @@ func TestTheObjectsBelongTogether(t *testing.T) {
 	require.Equal(t, port(t, container, "grpc"), m.service.Spec.Ports[0].Port)
 	require.Equal(t, "grpc", m.service.Spec.Ports[0].TargetPort.StrVal)
 	command := regexp.MustCompile(`kubectl create secret generic (\S+) --from-literal=(\S+)='(\S+)'`)
-	secret := command.FindStringSubmatch(read(t, "docs/programs/chief/deploy.md"))
+	secret := command.FindStringSubmatch(read(t, "chief/docs/deploy.md"))
 	require.NotNil(t, secret)
 	for _, v := range container.Env {
 		if v.ValueFrom != nil {
@@ -144,7 +144,7 @@ func TestGoKnowsTheMemoryLimit(t *testing.T) {
 
 // The compose file of the page mounts its volume at a directory that belongs to the user of the image.
 func TestTheUserCanWriteToTheVolume(t *testing.T) {
-	page := read(t, "docs/programs/chief/deploy.md")
+	page := read(t, "chief/docs/deploy.md")
 	folder := regexp.MustCompile(`CHIEF_DB: (\S+)`).FindStringSubmatch(page)
 	require.NotNil(t, folder)
 	require.Contains(t, page, "- events:"+folder[1]+"\n")
