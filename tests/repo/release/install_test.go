@@ -137,7 +137,7 @@ func TestTheREADMEInstallsFromAClone(t *testing.T) {
 	app := t.TempDir()
 	require.NoError(t, os.WriteFile(filepath.Join(app, "main.go"), []byte(block("go", "package main")), 0o600))
 	install := block("sh", "go mod init")
-	require.Contains(t, runScript(t, app, env, install), "map[ada:2 bob:1]")
+	require.Contains(t, runScript(t, app, env, install), "connected")
 
 	replaceRoot := regexp.MustCompile(`go mod edit .*\n`).FindString(install)
 	useEachModule(t, env, replaceRoot+block("sh", "go mod edit"), "=> "+repository)
