@@ -12,7 +12,7 @@ import (
 	"github.com/goeventstore/eventstore/typed"
 )
 
-// The code of how-to/change-an-application.md on registries and metadata. Its recipes are in the folder changes.
+// The code of how-to/change-an-application.md on registries and metadata. Its recipes are in the directory changes.
 
 type (
 	AccountEvent interface{ accountEvent() }

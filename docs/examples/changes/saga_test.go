@@ -82,7 +82,7 @@ func newSaleSaga(ctx context.Context, client *eventstore.Client) (*saga.Saga, er
 	)
 }
 
-func TestACorrectionPassesThroughTheStateOfASaga(t *testing.T) {
+func TestACorrectionGoesThroughTheStateOfASaga(t *testing.T) {
 	wrong, correction := firstPaid{2505}, Corrected{Was: 2505, Is: 250}
 	for name, tt := range map[string]struct {
 		causes []any
