@@ -15,7 +15,7 @@ import (
 	"github.com/goeventstore/eventstore/typed"
 )
 
-// The code of reference/eventsrc.md, "Snapshots", and the figures of eventsrc.ViewConfig.Snapshots.
+// The claims of reference/eventsrc.md, "Snapshots", and the figures of eventsrc.ViewConfig.Snapshots.
 
 func sumDeposits(a Account, e typed.Event[AccountEvent]) Account {
 	if deposited, ok := e.Value.(Deposited); ok {
