@@ -20,17 +20,18 @@ func TestARenamedStateTypeNeedsItsOldNameForAnEpoch(t *testing.T) {
 	_, err := p.accounts.Epoch(ctx, "7")
 	require.NoError(t, err)
 
-	get := func(name string) (eventsrc.State[Wallet], error) {
-		stream := eventsrc.NewStream(eventsrc.On(p.client), "account", accountEvents)
-		return eventsrc.NewView(stream, eventsrc.ViewConfig[AccountEvent, Wallet]{
-			Evolve:    func(w Wallet, e typed.Event[AccountEvent]) Wallet { return Wallet(evolve(Account(w), e)) },
-			Snapshots: snapshots,
-			Name:      name,
-		}).Get(ctx, "7")
-	}
-	_, err = get("")
+	stream := eventsrc.NewStream(eventsrc.On(p.client), "account", accountEvents)
+	evolveWallet := func(w Wallet, e typed.Event[AccountEvent]) Wallet { return Wallet(evolve(Account(w), e)) }
+	unnamed := eventsrc.NewView(stream, eventsrc.ViewConfig[AccountEvent, Wallet]{Evolve: evolveWallet, Snapshots: snapshots})
+	_, err = unnamed.Get(ctx, "7")
 	require.ErrorIs(t, err, eventsrc.ErrTruncated)
-	wallet, err := get("Account")
+
+	wallets := eventsrc.NewView(stream, eventsrc.ViewConfig[AccountEvent, Wallet]{
+		Evolve:    evolveWallet,
+		Snapshots: snapshots,
+		Name:      "Account", // the former name of the type Wallet
+	})
+	wallet, err := wallets.Get(ctx, "7")
 	require.NoError(t, err)
 	require.Equal(t, Wallet{Owner: "Ann", Cents: 100}, wallet.Value)
 }
