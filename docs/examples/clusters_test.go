@@ -14,7 +14,7 @@ import (
 	"github.com/goeventstore/eventstore/server"
 )
 
-// reference/settings.md links to this example. Its connection string has addresses that the client can reach, as in
+// The code of reference/settings.md. The connection string has addresses that the client can reach, as in
 // kurrentdb://localhost:2113,localhost:2123.
 
 func connectFromOutside(ctx context.Context, connectionString string, outside map[string]string) (*eventstore.Client, error) {
