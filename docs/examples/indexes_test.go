@@ -3,6 +3,7 @@ package examples_test
 import (
 	"context"
 	"errors"
+	"fmt"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -15,7 +16,7 @@ import (
 	"github.com/goeventstore/eventstore/server"
 )
 
-// The examples of categories and indexes in reference/reads.md.
+// The examples of categories and indexes in reference/reads.md and reference/subscriptions.md.
 
 func followAccounts(ctx context.Context, client *eventstore.Client, store listener.Store, handle listener.Handler) error {
 	l, err := listener.New(client, listener.Config{
@@ -93,6 +94,16 @@ func TestACheckpointOfACategoryStreamIsConverted(t *testing.T) {
 	})
 }
 
+func printIndexOfOpened(ctx context.Context, client *eventstore.Client) error {
+	for e, err := range client.ReadAll(ctx, eventstore.Start, eventstore.StreamPrefix("$idx-et-opened")) {
+		if err != nil {
+			return err
+		}
+		fmt.Println(e.Event.Stream)
+	}
+	return nil
+}
+
 func TestAnIndexThatIsBehind(t *testing.T) {
 	ctx := t.Context()
 	srv := eventstoretest.Run(t, eventstoretest.WithServer(server.Config{Dialect: server.Dialect261()}))
@@ -110,4 +121,5 @@ func TestAnIndexThatIsBehind(t *testing.T) {
 	release()
 	_, err = client.LastEvent(ctx, eventstore.AllStreams, opened)
 	require.NoError(t, err)
+	require.Equal(t, "account-7\n", standardOutputOf(t, func() { require.NoError(t, printIndexOfOpened(ctx, client)) }))
 }

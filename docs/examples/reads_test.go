@@ -157,3 +157,50 @@ func standardOutputOf(t *testing.T, run func()) string {
 	require.NoError(t, err)
 	return string(printed)
 }
+
+func printLatestTwo(ctx context.Context, client *eventstore.Client) error {
+	for e, err := range client.ReadStream(ctx, "account-7", eventstore.End, eventstore.Backward(), eventstore.Limit(2)) {
+		if err != nil {
+			return err
+		}
+		var change Change
+		if err := e.Event.Decode(&change); err != nil {
+			return err
+		}
+		fmt.Println(e.Event.Number, change.Amount)
+	}
+	return nil
+}
+
+func TestReadingTheLatestEvents(t *testing.T) {
+	ctx, client := t.Context(), eventstoretest.Run(t, eventstoretest.ForceEmbedded()).Client(t)
+	require.NoError(t, appendTwoChanges(ctx, client))
+	require.NoError(t, appendADepositTwice(ctx, client))
+	require.Equal(t, "2 50\n1 -30\n", standardOutputOf(t, func() { require.NoError(t, printLatestTwo(ctx, client)) }))
+}
+
+func printLinksOfAccounts(ctx context.Context, client *eventstore.Client) error {
+	for e, err := range client.ReadStream(ctx, "$ce-account", eventstore.Start) {
+		if err != nil {
+			return err
+		}
+		if e.Event == nil {
+			continue // the link's target was removed
+		}
+		fmt.Println(e.Link.Number, e.Event.Stream, e.Event.Number)
+	}
+	return nil
+}
+
+func TestALinkToARemovedEventHasNoTarget(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		client := eventstoretest.Run(t, eventstoretest.InMemory(), eventstoretest.Projections()).Client(t)
+		appendTypes(t, client, "account-8", "opened")
+		appendTypes(t, client, "account-7", "opened", "closed")
+		time.Sleep(time.Second) // for the projections
+		require.NoError(t, client.TruncateBefore(t.Context(), "account-7", 1))
+
+		printed := standardOutputOf(t, func() { require.NoError(t, printLinksOfAccounts(t.Context(), client)) })
+		require.Equal(t, "0 account-8 0\n2 account-7 1\n", printed)
+	})
+}
