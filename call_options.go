@@ -97,7 +97,7 @@ func (c *Client) checkToken(o *callOptions) {
 }
 
 // RequireLeader sets whether the call must be handled by the cluster's leader. If not, the connected node serves a read
-// from its own replica and forwards a write to the leader. See [WithRequireLeader] for the default.
+// from its own copy of the log and forwards a write to the leader. See [WithRequireLeader] for the default.
 //
 // From 23.10 on, a new leader starts to answer reads before the last writes of the old leader are visible. The client
 // delays reads that require the leader until those writes are visible. It cannot do so in these cases, and a read may
