@@ -16,8 +16,9 @@ import (
 // The test runs each chief serve of the pages with the variables that its block sets. It changes only the addresses and
 // the files.
 func TestTheServeCommandsOfThePagesStart(t *testing.T) {
-	pages, err := filepath.Glob("../../../docs/programs/chief/*.md")
+	pages, err := filepath.Glob("../../docs/*.md")
 	require.NoError(t, err)
+	pages = append(pages, "../../README.md", "../../../docs/programs/chief/migration.md")
 	id := newIdentity(t, "chief")
 	sides := writeFiles(t, map[string]string{"sides.yaml": "readSideId: bank-db\nhost: 127.0.0.1\nport: 1\n"})
 	command := regexp.MustCompile(`(?m)^(?:export (.*)\n)?((?:\w+=\S+ )*)(?:/tmp/)?chief (serve.*)$`)
