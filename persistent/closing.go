@@ -18,7 +18,7 @@ import (
 // closeTimeout is how long Close waits for the server to receive the last acks and nacks.
 const closeTimeout = 2 * time.Second
 
-// Close leaves the group, after which the server redelivers all unacknowledged messages to other consumers. It first
+// Close leaves the group, after which the server redelivers all unacknowledged messages to other workers. It first
 // sends the pending acks and delayed nacks, and waits up to 2 s for the server to receive them. An error means that
 // they may have been lost, in which case their messages are redelivered too.
 //

@@ -1,6 +1,7 @@
 // Package persistent creates and consumes persistent subscriptions, called groups here. The server keeps a group's
-// state and sends each event of its stream to one of the consumers that have joined, so that they compete for the work.
-// A consumer acknowledges (acks) a [Message] once it has processed it, or rejects (nacks) it.
+// state and sends each event of its stream to one of the processes that have joined the group. These are its workers,
+// also known as competing consumers. A worker acknowledges (acks) a [Message] once it has processed it, or rejects
+// (nacks) it.
 //
 //	cfg := persistent.Config{Stream: "orders", Group: "billing"}
 //	sub, err := persistent.CreateAndJoin(ctx, client, cfg, persistent.DefaultSettings())
@@ -14,13 +15,13 @@
 //
 // [Subscription.Run] acks a message when the handler returns nil, and [Subscription.RunEvents] does the same for a
 // listener's handler. If you call [Subscription.Recv] yourself, answer each message with [Message.Ack], [Message.Nack]
-// or [Message.RetryAfter]. To manage groups separately from their consumers, use [Create], [Update], [Delete] and
+// or [Message.RetryAfter]. To manage groups separately from their workers, use [Create], [Update], [Delete] and
 // [Join].
 //
 // # Delivery guarantees
 //
 // Every event is delivered at least once, so handlers must be idempotent. For an effect such as an email, use
-// Stream.Call of package eventsrc. An event is redelivered with the same ID, to this consumer or another, if it is not
+// Stream.Call of package eventsrc. An event is redelivered with the same ID, to this worker or another, if it is not
 // acknowledged in time or the connection is lost before the ack arrives. When its last retry fails or times out, it is
 // parked, which moves it to the group's dead-letter stream. Since 20.10.2, a lost connection uses up a retry too, but
 // over gRPC it never parks a message; see [Settings.MaxRetries].

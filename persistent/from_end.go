@@ -80,7 +80,7 @@ func (t target) passLastEvent(ctx context.Context, s Settings) {
 }
 
 // awaitStart gives another process that is creating a group at the end of $all the time for passLastEvent. That is done
-// when the group has a consumer, or starts at the event in which the server has stored it.
+// when the group has a worker, or starts at the event in which the server has stored it.
 func (t target) awaitStart(ctx context.Context) {
 	ctx, cancel := lookupContext(ctx)
 	defer cancel()

@@ -9,10 +9,6 @@
 //	l, err := listener.NewTx(client, listener.Config{Name: "balances", Stream: "bank"}, store,
 //		func(ctx context.Context, tx *sql.Tx, e eventstore.ResolvedEvent) error { ... })
 //
-// The ID of a checkpoint (see [listener.CheckpointID]) is kept in a second row, named "$id:" followed by the
-// checkpoint's name, and is updated in the same transaction. It is ignored if you change only the checkpoint with SQL.
-// So do not give a listener a name that begins with "$id:".
-//
 // # Leases
 //
 // A listener's lease is stored in the same row as its checkpoint. It consists of an owner, a fencing token that
@@ -111,6 +107,12 @@
 //
 // Each connection to ":memory:" has its own database, so call SetMaxOpenConns(1), or the table will be missing on the
 // second connection.
+//
+// # Reserved names
+//
+// The ID of a checkpoint (see [listener.CheckpointID]) is kept in a second row, named "$id:" followed by the
+// checkpoint's name, and is updated in the same transaction. It is ignored if you change only the checkpoint with SQL.
+// So do not give a listener a name that begins with "$id:".
 package sqlstore
 
 import (
