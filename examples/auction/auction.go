@@ -97,6 +97,7 @@ func (a *auction) follow(w http.ResponseWriter, r *http.Request) {
 		from = eventstore.After(int64(last))
 	}
 
+	w.Header().Set("Content-Type", "text/event-stream")
 	out := http.NewResponseController(w)
 	sub, err := subscription.Open(ctx, a.client, subscription.Config{
 		Stream: "lot-" + r.PathValue("lot"),
@@ -110,12 +111,10 @@ func (a *auction) follow(w http.ResponseWriter, r *http.Request) {
 		},
 	})
 	if err != nil {
-		http.Error(w, "the bids cannot be read, please try again", http.StatusServiceUnavailable)
-		return
+		return // The browser reconnects after an empty response, but gives up for good after an error status.
 	}
 	defer func() { _ = sub.Close() }()
 
-	w.Header().Set("Content-Type", "text/event-stream")
 	_ = out.Flush()
 	for e, err := range typed.Events(lotEvents, sub.Events(ctx)) {
 		if err != nil {

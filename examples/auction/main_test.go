@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"net/http/httptest"
 	"net/url"
 	"strings"
 	"sync"
@@ -16,6 +17,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"go.uber.org/goleak"
 
+	"github.com/goeventstore/eventstore/eventstoretest"
 	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 )
 
@@ -97,4 +99,18 @@ func TestEachBidIsHigherThanTheOneBefore(t *testing.T) {
 	require.Equal(t, "id: 1\n", line)
 	stop()
 	require.NoError(t, <-ended)
+}
+
+// EventSource reconnects only after a response with status 200 and its own content type.
+func TestABrowserReconnectsIfTheBidsCannotBeRead(t *testing.T) {
+	client := eventstoretest.Run(t).Client(t)
+	handler, err := newAuction(client)
+	require.NoError(t, err)
+	require.NoError(t, client.Close())
+
+	response := httptest.NewRecorder()
+	handler.ServeHTTP(response, httptest.NewRequestWithContext(t.Context(), http.MethodGet, "/lots/1/bids", http.NoBody))
+
+	require.Equal(t, http.StatusOK, response.Code)
+	require.Equal(t, "text/event-stream", response.Header().Get("Content-Type"))
 }
