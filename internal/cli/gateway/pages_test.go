@@ -284,7 +284,7 @@ func (c *comparison) all(r allRead, from [2]position) (next [2]position, events 
 	for _, at := range positions {
 		for _, backward := range []bool{false, true} {
 			if inTransaction := at[0][1] != 0 && at[0][0] != at[0][1]; inTransaction && backward != r.backward {
-				continue // see "A position inside a transaction" in docs/programs/gateway.md
+				continue // see "A position inside a transaction" in docs/maintainers/grpc.md
 			}
 			want, _, _ = c.tcp().all(allRead{backward: backward, count: 2}, at[0])
 			got, _, _ = c.gateway.all(allRead{backward: backward, count: 2}, at[1])
