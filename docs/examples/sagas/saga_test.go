@@ -1,5 +1,6 @@
 // Package sagas_test has the code of how-to/own-sagas.md, and checks what the manual says about replays and about an
-// idle saga. The other code of the pages about sagas is in saga/example_test.go, examples/orders and examples/checkout.
+// idle saga. The code of how-to/sagas.md is in the directories firstsaga and billing, and in examples/orders and
+// examples/checkout.
 package sagas_test
 
 import (
