@@ -1,4 +1,4 @@
-# Real servers for the tests of docs/how-to/test-in-docker.md. Keep the service that you need.
+# Servers for tests. Keep the service that you need.
 services:
   kurrentdb: # gRPC
     image: kurrentplatform/kurrentdb:26.1.2
@@ -9,7 +9,7 @@ services:
     ports:
       - 127.0.0.1:2113:2113
 
-  eventstore: # TCP. Later versions have it only with a plugin
+  eventstore: # TCP, which later versions have only with a plugin
     image: eventstore/eventstore:23.10.1-bookworm-slim
     environment:
       EVENTSTORE_INSECURE: "true"

@@ -47,14 +47,14 @@ func TestTheDockerPageWorksWithAServerThatStartsLate(t *testing.T) {
 			placed++
 		}
 	}
-	require.Equal(t, 2*3*3, placed, "two protocols, three runs, three orders")
+	require.Equal(t, 2*3*4, placed, "two protocols, three runs, four orders")
 }
 
 // startPageTests starts a process with the tests of the page, and returns a function that requires them to pass.
 func startPageTests(t *testing.T, connectionString string) (wait func()) {
 	t.Helper()
 	var output strings.Builder
-	const tests = "^(TestTheListenerCountsOrders|TestTheWorkerGetsAnOrder|TestBalances|TestSaga)$"
+	const tests = "^(TestAnOrderIsPlacedOnlyOnce|TestTheListenerCountsOrders|TestTheWorkerGetsAnOrder|TestBalances|TestSaga)$"
 	cmd := exec.CommandContext(t.Context(), os.Args[0], "-test.count=3", "-test.run="+tests)
 	cmd.Env = append(os.Environ(), "TEST_EVENTSTORE_URL="+connectionString)
 	cmd.Stdout, cmd.Stderr = &output, &output

@@ -4,10 +4,12 @@ import (
 	"context"
 	"crypto/rand"
 	"os"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/goeventstore/eventstore"
@@ -34,32 +36,53 @@ func place(t *testing.T, client *eventstore.Client, stream string) {
 	require.NoError(t, err)
 }
 
+func TestTheDockerPageShowsTheComposeFile(t *testing.T) {
+	require.Contains(t, page(t, "how-to/test-in-docker.md"), "```yaml\n"+page(t, "examples/compose.yaml")+"```\n")
+}
+
+func TestAnOrderIsPlacedOnlyOnce(t *testing.T) {
+	external := eventstoretest.External(os.Getenv("TEST_EVENTSTORE_URL"))
+	client := eventstoretest.Run(t, eventstoretest.Dev(), external).Client(t)
+	stream := "order-" + rand.Text() // the server keeps the events of earlier runs
+
+	_, err := client.AppendOne(t.Context(), stream, eventstore.NoStream, eventstore.JSONEvent("placed", nil))
+	require.NoError(t, err)
+
+	_, err = client.AppendOne(t.Context(), stream, eventstore.NoStream, eventstore.JSONEvent("placed", nil))
+	require.ErrorIs(t, err, eventstore.ErrWrongExpectedVersion)
+}
+
 func TestTheListenerCountsOrders(t *testing.T) {
 	t.Parallel()
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-	defer cancel()
-	client, category := connect(t), unique("order")
-	place(t, client, category+"-1")
-	place(t, client, category+"-2")
+	external := eventstoretest.External(os.Getenv("TEST_EVENTSTORE_URL"))
+	client := eventstoretest.Run(t, eventstoretest.Dev(), external).Client(t)
+	category := "order" + rand.Text() // without a hyphen
+
+	for _, key := range []string{"1", "2"} {
+		_, err := client.AppendOne(t.Context(), category+"-"+key, eventstore.NoStream, eventstore.JSONEvent("placed", nil))
+		require.NoError(t, err)
+	}
 
 	var orders atomic.Int32
 	l, err := listener.New(client, listener.Config{
-		Name:   unique("counter"),
+		Name:   "counter" + rand.Text(),
 		Stream: eventstore.AllStreams,
 		Where:  eventstore.Category(category),
-		Store:  listener.StreamStore(client, "checkpoint"),
+		Store:  listener.StreamStore(client, "checkpoint-"),
 	}, func(context.Context, eventstore.ResolvedEvent) error {
 		orders.Add(1)
 		return nil
 	})
 	require.NoError(t, err)
-	stopped := make(chan error, 1)
-	go func() { stopped <- l.Run(ctx) }()
 
-	require.NoError(t, l.CatchUp(ctx)) // instead of a sleep
+	ctx, stop := context.WithTimeout(t.Context(), time.Minute)
+	var running sync.WaitGroup
+	running.Go(func() { assert.NoError(t, l.Run(ctx)) })
+	defer running.Wait()
+	defer stop()
+
+	require.NoError(t, l.CatchUp(ctx))
 	require.EqualValues(t, 2, orders.Load())
-	l.Stop()
-	require.NoError(t, <-stopped)
 }
 
 func TestTheWorkerGetsAnOrder(t *testing.T) {
