@@ -7,15 +7,9 @@
 //		srv.Cut() // the client reconnects
 //	}
 //
-// By default, [Run] starts the embedded server of package [server] in the test's process and stops it when the test
-// ends. To run the same test against a real server, pass its connection string to [External]. The environment variable
-// GOEVENTSTORE_TEST_TCP does that for all tests without an option of the embedded server, such as [Dev]. With a
-// kurrentdb:// connection string, the clients use gRPC.
-//
-// Two more variables apply to embedded servers, regardless of their options. GOEVENTSTORE_TEST_DISK=1 makes [Run], but
-// not [Cluster], store events in a temporary directory instead of in memory. GOEVENTSTORE_TEST_GRPC=26.1, 26.0 or 23.10
-// makes [Server.URL] and [Server.Client] use gRPC, and sets the dialect of servers that do not choose one, but without
-// TLS and with anonymous access.
+// [Run] starts the embedded server of package [server] in the test's process and stops it when the test ends. Pass
+// [Dev] to emulate the newest KurrentDB over gRPC. Without options, the server emulates EventStore 4.1 over TCP. To run
+// the same test against a real server, pass its connection string to [External].
 //
 // # Faults
 //
@@ -86,7 +80,7 @@
 // # Virtual time
 //
 // With the [InMemory] option, everything also works inside a [testing/synctest] bubble, where hours of heartbeats and
-// timeouts pass in milliseconds:
+// timeouts take milliseconds:
 //
 //	synctest.Test(t, func(t *testing.T) {
 //		srv := eventstoretest.Run(t, eventstoretest.InMemory())
@@ -94,4 +88,14 @@
 //		srv.Pause()
 //		...
 //	})
+//
+// # Environment variables
+//
+// GOEVENTSTORE_TEST_TCP names a real server for all tests that have no option of the embedded server, such as [Dev].
+// With a kurrentdb:// connection string, the clients use gRPC.
+//
+// Two more variables apply to embedded servers, regardless of their options. GOEVENTSTORE_TEST_DISK=1 makes [Run], but
+// not [Cluster], store events in a temporary directory instead of in memory. GOEVENTSTORE_TEST_GRPC=26.1, 26.0 or 23.10
+// makes [Server.URL] and [Server.Client] use gRPC, and sets the dialect of servers that do not choose one, but without
+// TLS and with anonymous access.
 package eventstoretest

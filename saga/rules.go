@@ -16,17 +16,19 @@ import (
 //
 //	saga.On(payments, lots, func(c *saga.Step, e typed.Event[Charged]) { c.Update(lots, e.StreamKey(), Lot.sell) })
 //
-// These three identify the step, so it needs no name, and it stays the same when T gets a new name and keeps the former
-// one. A second reaction to an event, with another target, is a step of its own.
+// Both from and to can be a stream or a view. The function list only lists the commands, with [Step.Update] and
+// [Step.Append]. It must have no side effects, because it can run many times for one event, in any instance and
+// concurrently. Make the keys of the commands from parts of the event that never change and cannot be erased.
 //
-// list only lists the commands. It must have no side effects, because it can run many times for one event, in any
-// replica and concurrently. Make the keys of the commands from parts of the event that never change and cannot be
-// erased. A changed list acts anew on events that are repeated: those of the last second before a crash, or of a
-// replay.
+// All steps of a saga carry out their commands in the order of the log; see [Config.OnFailure]. An event whose type is
+// in no rule's registry counts as a failure, so that it waits for a release that knows the type.
 //
-// All steps of a saga carry out their commands in the order of the log; see [Config.OnFailure]. An event whose type no
-// rule's registry has counts as a failure, so that it waits for a release that knows it. A step that a release removes
-// and a later one brings back catches up on all that it has missed, because that is what a rollback looks like.
+// The two categories and T identify the step, so it needs no name. It stays the same step if T gets a new name and
+// keeps the former name. A second reaction to an event, with another target category, is a step of its own.
+//
+// If a release changes list, the new function also handles the events that are repeated: those of the last second
+// before a crash, and those of a replay. If a release removes a step and a later release brings it back, the step
+// catches up on all events that it has missed, because the saga cannot tell that from a rollback.
 func On[T any](from, to Category, list func(c *Step, e typed.Event[T])) Rule {
 	return Rule{func(s *Saga) error {
 		if list == nil {
@@ -40,9 +42,9 @@ func On[T any](from, to Category, list func(c *Step, e typed.Event[T])) Rule {
 // stored in the category to, under the stream key of the event, as by [eventsrc.Stream.Call]. The context of f ends
 // after timeout, which is at least 1 ms. f can run again after a crash, so pass idempotencyKey on to the other system.
 //
-// Return a lasting refusal, such as a declined card, as an outcome, and an outage as an error. A call is retried until
-// it has an outcome, because one that has failed may have had its effect. To stop waiting for it, declare a [Deadline].
-// To stop trying, let f read the state and return an outcome.
+// Return a permanent refusal, such as a declined card, as an outcome, and an outage as an error. A call is retried
+// until it has an outcome, because a call that has failed may still have had its effect. To stop waiting for a call,
+// declare a [Deadline]. To stop retrying, let f read the state and return an outcome.
 //
 // The calls to one category run concurrently, and those of one stream key in the order of the log. After three
 // failures, a key is held and retried each minute; see [listener.RetryThenHold]. Once 100 keys are held, further
@@ -112,21 +114,21 @@ func (s *Saga) laneOfCalls(category string) *lane {
 // The zero time means never, and so does any other time before 1970. So any event can set, move or cancel the deadline.
 // It covers the aggregates that exist already. The name has at most 200 bytes, and must never change.
 //
-// The decision runs when the clocks of both the replica and the server have reached the time, and the steps of [On]
+// The decision runs when the clocks of both the instance and the server have reached the time, and the steps of [On]
 // have carried out their commands to the aggregate for all events that were stored by that time, even if it is long
 // past. It does not wait for a [Call], so let the aggregate answer a late outcome. While the steps are more than 10,000
 // such commands behind, all deadlines of the category wait.
 //
 // If decide returns no events, it runs again after the aggregate's next event, and in the next build of the program.
 // Otherwise it runs again only after an event has changed the time. So declare one deadline for each purpose if their
-// times can be equal. Both functions can run many times and in any replica, so they must have no side effects.
+// times can be equal. Both functions can run many times and in any instance, so they must have no side effects.
 //
 // Let due depend on the state alone. A time that it takes from time.Now would never come, so store the time in an
 // event, and put a grace period into an event or a constant. A new build reads each aggregate once in the background,
 // in case it has changed due, but a changed setting is no new build. A time that a build has made earlier is late until
 // that scan reaches its aggregate.
 //
-// Each replica keeps all open deadlines in memory. The view must not have [eventsrc.ViewConfig.Keys].
+// Each instance keeps all open deadlines in memory. The view must not have [eventsrc.ViewConfig.Keys].
 func Deadline[E, A any](view *eventsrc.View[E, A], name string, due func(A) time.Time, decide func(a A, now time.Time) []E) Rule {
 	return Rule{func(s *Saga) error {
 		category := sagalink.CategoryOf(view)

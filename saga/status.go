@@ -28,7 +28,7 @@ func init() {
 	}
 }
 
-// Status describes the deadlines as this replica sees them.
+// Status describes the deadlines as this instance sees them.
 type Status struct {
 	Open    int // deadlines that have not been decided yet
 	Overdue int // those of them that have been due for more than a second
@@ -55,7 +55,7 @@ func (s *Saga) Status() (status Status) {
 }
 
 // WaitIdle blocks until no event awaits a rule and no deadline is due, however many follow from each other. It is meant
-// for tests, because it does not return under constant writes. This replica must be running, or about to.
+// for tests, because it does not return under constant writes. This instance must be running, or about to.
 //
 // If ctx is done first, the error says what is left to do. If Run has failed, WaitIdle returns its error.
 func (s *Saga) WaitIdle(ctx context.Context) error {

@@ -38,8 +38,8 @@ type Model struct {
 // event, shows the rows that differ, and says what to change. The package documentation lists the schedules, and what
 // Check cannot find.
 //
-// No listener may be running on the model meanwhile, or Check blames a right handler. It can refute that the model's
-// streams are independent, but never prove it.
+// Do not run the model's listener during Check, or its writes make a correct handler look wrong. Check can show that
+// the model's streams depend on each other, but it cannot prove that they are independent.
 //
 // The sample consists of the events on the listener's server that Stream, Where and Pick select, whatever Config.From
 // is. On $all without Where, it leaves out system streams and checkpoints. The work grows with the square of the
@@ -49,7 +49,7 @@ type Model struct {
 // The error matches [eventstore.ErrArgument] if nothing can be checked: the sample is empty or too large, no event
 // changes the result of Dump, or Empty leaves rows behind. A finding never matches it.
 //
-// Unless ctx has ended, the model is empty afterwards, and its checkpoint is at Config.From.
+// Unless ctx is done, the model is empty afterwards, and its checkpoint is at Config.From.
 func Check(ctx context.Context, m Model) error { return check(ctx, m, (*checker).schedules) }
 
 // check implements Check. The last argument supplies the delivery scenarios to try, so that tests can leave some out.
