@@ -74,8 +74,8 @@
 //	eventstoredb.deadline.overdue   gauge  {deadline}  those of them that have been due for more than a second
 //	eventstoredb.deadline.failing   gauge  {deadline}  those of the overdue ones that have failed or had to wait
 //
-// Each replica counts all deadlines, so take the maximum over the replicas, and not the sum. They are omitted while
-// the saga is not running.
+// Each instance of a service counts all deadlines, so take the maximum over the instances, and not the sum. These
+// metrics are omitted while the saga is not running.
 //
 // # Spans of calls
 //

@@ -2,7 +2,10 @@ package eventstoreotel_test
 
 import (
 	"context"
+	"errors"
 	"log"
+	"log/slog"
+	"os"
 	"testing"
 	"time"
 
@@ -34,17 +37,29 @@ func appendWithTrace(ctx context.Context, client *eventstore.Client, telemetry *
 }
 
 func runObservedListener(ctx context.Context, client *eventstore.Client, telemetry *eventstoreotel.Telemetry, handle listener.Handler) error {
-	cfg := listener.Config{Name: "orders", Stream: eventstore.AllStreams, Where: eventstore.Category("order")}
+	cfg := listener.Config{Name: "orders", Stream: eventstore.AllStreams, Where: eventstore.Category("order"), Report: true}
 	l, err := listener.New(client, cfg, telemetry.Handler(handle))
 	if err != nil {
 		return err
 	}
 	registration, err := telemetry.ObserveListener(l)
 	if err != nil {
-		log.Fatal(err)
+		return err
 	}
 	defer registration.Unregister()
 	return l.Run(ctx)
+}
+
+func connectWithLogger(ctx context.Context, connString string) (*eventstore.Client, error) {
+	logger := slog.New(slog.NewJSONHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelInfo}))
+	client, err := eventstore.Connect(ctx, connString, eventstore.WithLogger(logger))
+	return client, err
+}
+
+func checkHealth(ctx context.Context, client *eventstore.Client, l *listener.Listener) error {
+	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
+	defer cancel()
+	return errors.Join(client.Ping(ctx), l.Check(ctx, time.Minute))
 }
 
 func TestTheCodeOfTheManualLinksAHandlerToTheWriter(t *testing.T) {
@@ -68,4 +83,31 @@ func TestTheCodeOfTheManualLinksAHandlerToTheWriter(t *testing.T) {
 	require.Len(t, links, 1)
 	require.Equal(t, writer.SpanContext().SpanID(), links[0].SpanContext.SpanID())
 	require.Contains(t, metrics, "eventstoredb.listener.handled{eventstoredb.listener.name=orders}")
+}
+
+func TestOnlyTheLoggerOfTheManualGetsTheLevelInfo(t *testing.T) {
+	srv := eventstoretest.Run(t, eventstoretest.Dev())
+	client, err := connectWithLogger(t.Context(), srv.GRPCURL())
+	require.NoError(t, err)
+	defer client.Close()
+	require.True(t, client.Logger().Enabled(t.Context(), slog.LevelInfo))
+
+	plain, err := eventstore.Connect(t.Context(), srv.GRPCURL())
+	require.NoError(t, err)
+	defer plain.Close()
+	require.False(t, plain.Logger().Enabled(t.Context(), slog.LevelInfo))
+}
+
+func TestTheHealthCheckOfTheManualFailsForAnOldUnhandledEvent(t *testing.T) {
+	bubble(t, func(t *testing.T, srv *eventstoretest.Server) {
+		client := srv.Client(t)
+		l, err := listener.New(client, listener.Config{Stream: "orders"}, func(context.Context, eventstore.ResolvedEvent) error { return nil })
+		require.NoError(t, err)
+		_, err = client.Append(t.Context(), "orders", eventstore.Any, some(1))
+		require.NoError(t, err)
+		require.NoError(t, checkHealth(t.Context(), client, l))
+
+		time.Sleep(2 * time.Minute) // virtual
+		require.ErrorContains(t, checkHealth(t.Context(), client, l), "0@orders")
+	})
 }
