@@ -4,16 +4,20 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"net/http"
 	"net/http/httptest"
+	"strings"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/admin"
 	"github.com/goeventstore/eventstore/eventstoretest"
+	"github.com/goeventstore/eventstore/persistent"
 )
 
 // The code of how-to/admin.md.
@@ -58,6 +62,67 @@ func deployTotals(ctx context.Context, a *admin.Admin, source string) error {
 	return err
 }
 
+func letBillersWriteInvoices(ctx context.Context, client *eventstore.Client) error {
+	acl := &eventstore.ACL{Write: []string{"billers"}}
+	_, err := client.SetMetadata(ctx, "invoices", eventstore.Any, eventstore.StreamMetadata{ACL: acl})
+	return err
+}
+
+func printLagOfGroups(ctx context.Context, a *admin.Admin, out io.Writer) error {
+	groups, err := a.Groups(ctx)
+	if err != nil {
+		return err
+	}
+	for _, g := range groups {
+		parked, isKnown := g.Parked()
+		fmt.Fprintln(out, g.Stream, g.Name, "lag:", g.Lag(), "parked:", parked, "known:", isKnown)
+	}
+	return nil
+}
+
+func printAndReplayParked(ctx context.Context, a *admin.Admin, out io.Writer) error {
+	parked, err := a.Parked(ctx, "orders", "billing", 100)
+	if err != nil {
+		return err
+	}
+	for _, m := range parked {
+		fmt.Fprintf(out, "%d %s %q\n", m.Number, m.EventType, m.Reason)
+	}
+	return a.ReplayParked(ctx, "orders", "billing")
+}
+
+func TestInspectingAGroupAndReplayingItsParkedMessage(t *testing.T) {
+	srv := eventstoretest.Run(t, eventstoretest.ForceEmbedded())
+	a, client := srv.Admin(t), srv.Client(t)
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	_, err := client.AppendOne(ctx, "orders", eventstore.Any, eventstore.JSONEvent("placed", 1))
+	require.NoError(t, err)
+	require.NoError(t, persistent.Create(ctx, client, "orders", "billing", persistent.DefaultSettings()))
+
+	var out strings.Builder
+	require.NoError(t, printLagOfGroups(ctx, a, &out))
+	require.Equal(t, "orders billing lag: 1 parked: 0 known: true\n", out.String())
+
+	worker, err := persistent.Join(ctx, client, persistent.Config{Stream: "orders", Group: "billing"})
+	require.NoError(t, err)
+	defer worker.Close()
+	m, err := worker.Recv(ctx)
+	require.NoError(t, err)
+	require.NoError(t, m.Nack(ctx, persistent.ActionPark, "no price"))
+	require.Eventually(t, func() bool {
+		count, err := a.ParkedCount(ctx, "orders", "billing")
+		return err == nil && count == 1
+	}, 30*time.Second, 10*time.Millisecond)
+
+	out.Reset()
+	require.NoError(t, printAndReplayParked(ctx, a, &out))
+	require.Regexp(t, "^0 placed .*no price", out.String())
+	m, err = worker.Recv(ctx)
+	require.NoError(t, err)
+	require.Equal(t, "placed", m.Event.Type)
+}
+
 func TestAdminAcceptsTheConnectionStringOfAClient(t *testing.T) {
 	srv := eventstoretest.Run(t, eventstoretest.Dev(), eventstoretest.TLS())
 	require.NoError(t, printInfo(t.Context(), srv.GRPCURL()))
@@ -80,8 +145,7 @@ func TestDeployingAProjectionThatExists(t *testing.T) {
 func TestChangingThePasswordOfAService(t *testing.T) {
 	srv := eventstoretest.Run(t, eventstoretest.ForceEmbedded())
 	ctx, a, client := t.Context(), srv.Admin(t), srv.Client(t)
-	_, err := client.SetMetadata(ctx, "invoices", eventstore.Any, eventstore.StreamMetadata{ACL: &eventstore.ACL{Write: []string{"billers"}}})
-	require.NoError(t, err)
+	require.NoError(t, letBillersWriteInvoices(ctx, client))
 	appendAs := func(login string) error {
 		_, err := client.AppendOne(ctx, "invoices", eventstore.Any, eventstore.JSONEvent("issued", 1), eventstore.As(login, login+"-password"))
 		return err
@@ -89,7 +153,7 @@ func TestChangingThePasswordOfAService(t *testing.T) {
 	for _, login := range []string{"billing", "billing-2"} {
 		require.NoError(t, a.CreateUser(ctx, admin.NewUser{Login: login, FullName: "Billing", Groups: []string{"billers"}, Password: login + "-password"}))
 		require.NoError(t, appendAs(login))
-		require.NoError(t, appendAs("billing"), "an old replica")
+		require.NoError(t, appendAs("billing"), "an old instance")
 	}
 	require.NoError(t, a.DisableUser(ctx, "billing"))
 	require.NoError(t, appendAs("billing-2"))
