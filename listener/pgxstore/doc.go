@@ -10,7 +10,7 @@
 //	}
 //
 // [Model.Open] returns a [Build], which is a schema with these tables and their checkpoint. Run its listener in every
-// replica, and send your queries to the build:
+// instance, and send your queries to the build:
 //
 //	build, err := users.Open(ctx, client, pool, listener.Config{Report: true})
 //	group.Go(func() error { return build.Listener.Run(ctx) })
