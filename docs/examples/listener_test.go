@@ -19,7 +19,8 @@ import (
 
 func ignoreEvent(context.Context, eventstore.ResolvedEvent) error { return nil }
 
-// The code and the claims of how-to/read-models.md and how-to/own-tables.md that need no database.
+// The code and the claims of how-to/read-models.md, how-to/own-tables.md and reference/listener.md that need no
+// database.
 
 func runInMemory(ctx context.Context, client *eventstore.Client, updateBalance listener.Handler) error {
 	cfg := listener.Config{Name: "balances", Stream: eventstore.AllStreams, Where: eventstore.Category("account")}
