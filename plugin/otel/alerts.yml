@@ -9,7 +9,7 @@ groups:
           unless max by (job, eventstoredb_listener_name) (delta(eventstoredb_listener_progress_ratio[2m])) > 0
         for: 1m
       - alert: ListenerIsTooSlow
-        expr: | # "and" leaves out replicas that are gone, whose samples stay in the range for five minutes
+        expr: | # "and" leaves out instances that are gone, whose samples stay in the range for five minutes
           max by (job, eventstoredb_listener_name) (
             delta(eventstoredb_listener_behind_seconds[5m]) and eventstoredb_listener_behind_seconds
           ) > 30
@@ -18,7 +18,7 @@ groups:
         expr: max by (job, eventstoredb_listener_name) (max_over_time(eventstoredb_listener_problem_duration_seconds[1m])) > 60
         for: 2m
       - alert: ListenerGaveUpOnEvents
-        expr: | # the second line is for a replica that gives up before its first scrape
+        expr: | # the second line is for an instance that gives up before its first scrape
           increase(eventstoredb_listener_given_up_total[10m]) > 0
           or (eventstoredb_listener_given_up_total > 0 unless eventstoredb_listener_given_up_total offset 10m)
       - alert: DeadlinesAreOverdue

@@ -19,7 +19,7 @@ type event struct {
 	failsUntil time.Time
 	isWanted   bool // by Stream, Where and Pick
 
-	// These excuse a missing row. See docs/how-to/read-models.md, "Delivery guarantees".
+	// These excuse a missing row. See docs/reference/listener.md, "Delivery guarantees".
 	isEarly   bool // it may precede From, because no CatchUp had returned when it was written
 	isExcused bool // it is removed, and the listener may pass it; see removals_test.go
 	maySkip   bool // the handler has failed on it under a policy that then goes on, so it can need a replay
