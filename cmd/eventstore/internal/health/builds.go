@@ -99,7 +99,8 @@ func (r *ListenerReport) isReplacedBy(other *ListenerReport) bool {
 
 	if !r.isGone() {
 		// A build that was killed looks idle until an event waits for it, and keeps its held or skipped events.
-		return r.Problem && r.isSilent() && isLaterRelease && !other.isGone()
+		needsAttention := r.Problem || r.IsWarning()
+		return needsAttention && r.isSilent() && isLaterRelease && !other.isGone()
 	}
 	if isLaterRelease {
 		return true

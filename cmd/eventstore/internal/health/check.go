@@ -175,7 +175,7 @@ func (k *check) addNote(format string, args ...any) {
 // markUnchecked marks the report as incomplete, and adds a note that parts of the server, such as "Groups", were not
 // checked.
 func (k *check) markUnchecked(parts string, err error) {
-	k.addNote("%s were not checked: %v.", parts, err)
+	k.addNote("%s were not checked: %v.%s", parts, err, whoMay(err))
 
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -192,7 +192,7 @@ func (k *check) addUnknown(what string, item *Item, err error) {
 	for op := (*eventstore.OpError)(nil); errors.As(err, &op); {
 		err = op.Err
 	}
-	text := fmt.Sprintf("%s of %%s is unknown: %s.", what, strings.ReplaceAll(err.Error(), "%", "%%"))
+	text := fmt.Sprintf("%s of %%s is unknown: %s.%s", what, strings.ReplaceAll(err.Error(), "%", "%%"), whoMay(err))
 	name := string(item.Kind) + " " + strconv.Quote(item.Name)
 
 	k.mu.Lock()
@@ -200,6 +200,14 @@ func (k *check) addUnknown(what string, item *Item, err error) {
 	if !slices.Contains(k.unknown[text], name) {
 		k.unknown[text] = append(k.unknown[text], name)
 	}
+}
+
+// whoMay returns the sentence to append to a note about a refusal, or "" for any other error.
+func whoMay(err error) string {
+	if errors.Is(err, eventstore.ErrAccessDenied) {
+		return " A user in $admins may check everything."
+	}
+	return ""
 }
 
 func listOf(names []string) string {

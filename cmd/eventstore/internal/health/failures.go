@@ -37,7 +37,7 @@ type Failure struct {
 // addFailure adds a failure to the report. Only the first few are listed individually, but all are counted by cause.
 func (r *ListenerReport) addFailure(kind string, e *FailedEvent, err string) {
 	if len(r.Failures) < shownFailures {
-		r.Failures = append(r.Failures, Failure{kind, fmt.Sprintf("%.200s", e.Name), fmt.Sprintf("%.200s", e.Key), fmt.Sprintf("%.500s", err)})
+		r.Failures = append(r.Failures, Failure{kind, shorten(e.Name, maxNameText), shorten(e.Key, maxNameText), ShortError(err)})
 	}
 	r.addCause(kind, e, err)
 }

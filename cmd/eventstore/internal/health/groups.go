@@ -73,7 +73,7 @@ func classifyGroup(item *Item, g *admin.Group, p pace) {
 			"If you delete the group instead, a new one can deliver each event again.")
 	case item.Problem:
 	case parked:
-		item.set(Parked, true, "Messages are parked; find out why with \"eventstore groups parked\", then replay or discard them.")
+		item.set(Parked, true, "Messages are parked; read why, fix the cause, and then replay or discard them.")
 	case !hasConsumers(g):
 		item.set(NoConsumers, false, "No worker is connected, but no events are waiting yet.")
 	case item.Parked == nil && item.Verdict == OK:

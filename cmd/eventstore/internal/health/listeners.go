@@ -98,8 +98,8 @@ func (k *check) checkListeners(ctx context.Context, projections []admin.Projecti
 	if len(k.requested) > 0 && needsBuilds(found) {
 		found = k.addBuilds(ctx, found, projections)
 	}
-	if isSearched && !slices.ContainsFunc(found, func(l storedListener) bool { return !l.written.IsZero() }) {
-		k.report.Hint = "No listener reports to this server. To see one here, set Report in its listener.Config."
+	if isSearched {
+		k.report.Hint = "A listener is shown only if it reports to this server. If one is missing, set Report in its listener.Config."
 	}
 
 	feeds := map[string]bool{}

@@ -83,9 +83,8 @@ func (k *check) checkProjection(ctx context.Context, a *admin.Admin, p *admin.Pr
 	k.withSlot(func() { s = k.projectionSample(ctx, p) })
 	switch {
 	case isFaulted:
-		const most = 300
 		reason, _, _ := strings.Cut(strings.TrimSpace(p.StateReason), "\n")
-		s.set(Faulted, true, "It failed with %.*q; fix the cause, then run \"eventstore projections enable\".", most, strings.TrimSpace(reason))
+		s.set(Faulted, true, "It failed with %q; fix the cause, then run \"eventstore projections enable\".", ShortError(strings.TrimSpace(reason)))
 	case isStopped && s.mayHaveBacklog():
 		s.set(Stopped, true, "Its results are becoming stale; start it with \"eventstore projections enable\".")
 	case isStopped:

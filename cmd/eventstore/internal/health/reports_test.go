@@ -118,7 +118,7 @@ func TestWorkingReportersAreNoProblem(t *testing.T) {
 			require.InDelta(t, 1-float64(*slow.Lag)/100, slow.Progress, 0.05)
 			require.InEpsilon(t, 2**slow.Lag, slow.RemainingSeconds, 0.3)
 			require.Regexp(t, `handled \d+% of its stream. The rest will take about \d`, slow.Detail)
-			require.Empty(t, r.Hint)
+			require.Contains(t, r.Hint, "set Report", "other listeners may still be missing")
 		})
 	})
 }
@@ -363,7 +363,7 @@ func TestTheSampleOfAReport(t *testing.T) {
 	})
 }
 
-func TestAHintSaysThatNoListenerReports(t *testing.T) {
+func TestAHintSaysHowAListenerAppears(t *testing.T) {
 	inBubble(t, incidents.Options{}, func(t *testing.T, s *incidents.Scene) {
 		s.Listen(listener.Config{Name: "silent", Stream: "s", Store: listener.MemoryStore()}, nil)
 		time.Sleep(time.Minute)
