@@ -3,6 +3,7 @@ package page
 import (
 	"context"
 	"crypto/rand"
+	"errors"
 	"fmt"
 	"net/http"
 	"time"
@@ -22,6 +23,9 @@ type shownConnection struct {
 	ID     string `json:"id,omitempty"`
 	Outage string `json:"outage,omitempty"` // what is wrong, as a sentence
 	IsLost bool   `json:"isLost,omitempty"` // there is no connection, as opposed to a slow or silent server
+	// IsRefused means that reconnecting cannot help, because the certificate or the protocol of the server does not fit
+	// the connection string.
+	IsRefused bool `json:"isRefused,omitempty"`
 }
 
 // prober pings the server for all browsers, one ping at a time.
@@ -71,7 +75,11 @@ func (p *prober) ping(ctx context.Context) shownConnection {
 
 	switch state := client.State(); {
 	case state.Phase != eventstore.Connected:
-		return shownConnection{Outage: truncate(fmt.Sprintf("The server is not reachable (%v).", state), maxText), IsLost: true}
+		return shownConnection{
+			Outage:    truncate(fmt.Sprintf("The server is not reachable (%v).", state), maxText),
+			IsLost:    true,
+			IsRefused: errors.Is(state.Err, eventstore.ErrRefused),
+		}
 	case ctx.Err() != nil:
 		return shownConnection{Outage: fmt.Sprintf("The server has not responded within %v.", pingTimeout)}
 	}

@@ -19,6 +19,7 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/admin"
+	"github.com/goeventstore/eventstore/cmd/eventstore/internal/health"
 )
 
 // Config describes the server that the web UI shows.
@@ -83,6 +84,7 @@ func New(cfg Config) http.Handler {
 		"GET /api/time":        findTime,
 		"GET /api/events":      events,
 		"GET /api/event":       event,
+		"GET /api/preview":     longPreview,
 		"GET /api/download":    download,
 		"GET /api/position":    position,
 		"GET /api/correlation": correlation,
@@ -227,5 +229,5 @@ func newProblem(err error) problem {
 	case errors.Is(err, eventstore.ErrStreamNotFound), errors.Is(err, eventstore.ErrEventNotFound), errors.Is(err, admin.ErrNotFound):
 		kind = "missing"
 	}
-	return problem{Kind: kind, Message: truncate(err.Error(), maxText), IsSoftDeleted: errors.Is(err, errSoftDeleted)}
+	return problem{Kind: kind, Message: health.ShortError(err.Error()), IsSoftDeleted: errors.Is(err, errSoftDeleted)}
 }

@@ -190,7 +190,7 @@ func TestEachRequestHasThePermissionsOfItsUser(t *testing.T) {
 		for _, other := range []*visitor{guest, nobody} {
 			require.Len(t, v.call("GET events", "stream", "secret").Events, 1)
 			require.Len(t, other.call("GET events", "stream", "open").Events, 1)
-			for _, route := range []string{"streams", "events", "event", "download", "position", "correlation", "stream", "time", "metadata", "parked"} {
+			for _, route := range []string{"streams", "events", "event", "preview", "download", "position", "correlation", "stream", "time", "metadata", "parked"} {
 				r := other.call("GET "+route, "stream", "secret", "name", "secret", "at", "0", "id", "x", "time", "2026-01-01T00:00:00Z")
 				require.Equal(t, "denied", r.Problem, route)
 			}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/admin"
+	"github.com/goeventstore/eventstore/cmd/eventstore/internal/health"
 	"github.com/goeventstore/eventstore/internal/protocol/servertext"
 )
 
@@ -30,7 +31,7 @@ func reasons(ctx context.Context, q *request, a *admin.Admin) (any, error) {
 	all, err := a.ParkedByReason(ctx, q.form.Get("stream"), q.form.Get("name"))
 	shown := []shownReason{}
 	for _, r := range all[:min(len(all), maxReasons)] {
-		shown = append(shown, shownReason{truncate(servertext.NackReason(r.Reason), maxText), r.Count, r.Oldest.Number, r.Oldest.Added, r.Newest.Added})
+		shown = append(shown, shownReason{health.ShortError(servertext.NackReason(r.Reason)), r.Count, r.Oldest.Number, r.Oldest.Added, r.Newest.Added})
 	}
 	return map[string]any{"reasons": shown}, err
 }
@@ -68,7 +69,8 @@ func parked(ctx context.Context, q *request) (any, error) { return q.selectParke
 // confirmation dialog. This keeps us from replaying or discarding messages that the user has not seen.
 func (q *request) checkConfirmedCount(n int64, done string) error {
 	if confirmed := q.form.Get("count"); strconv.FormatInt(n, 10) != confirmed {
-		return fmt.Errorf("nothing was %s because the number of parked messages is now %d instead of %s: review them and retry", done, n, confirmed)
+		return fmt.Errorf("nothing was %s because the number of selected messages is now %d instead of %s: "+
+			"the parked messages have changed in the meantime, so review them and retry", done, n, confirmed)
 	}
 	return nil
 }

@@ -53,7 +53,7 @@ module.exports = async function listeners({site, page, text, texts, until, see, 
   await go(() => click(hostile), 'Held keys');
   assert.equal(await page.title(), `${hostile} – eventstore`);
   assert((await keys())[0].startsWith(`${hostile}longlong`));
-  assert.match((await texts('.cause h3'))[0], /^<img .*\n(long)+l?o?n?…$/);
+  assert.match((await texts('.cause h3'))[0], /^<img .*\n[long]+ … [long]+$/);
   assert.equal(await page.locator('main img').count(), 0);
   assert.match(await text(), /The stored error is in the streams that begin with skipped-/);
   await look('listener-hostile');

@@ -93,4 +93,22 @@ module.exports = {
       assert.equal((await texts('.type')).length, 2);
     }
   },
+
+  async 'names that differ only in white space look different'({page, order, append, begin, open}) {
+    const shown = {'a b-1': 'a b-1', 'a  b-1': 'a␣␣b-1', 'a\tb-1': 'a\\tb-1', 'a\nb-1': 'a\\nb-1', 'a\u00a0b-1': 'a\\u00a0b-1'};
+    const assertAllIn = async selector => assert.deepEqual((await page.locator(selector).allInnerTexts()).sort(), Object.values(shown).sort());
+    for (const name of Object.keys(shown)) {
+      await append(name, 1, {type: name});
+      await order('createGroup', {stream: 'blanks', group: name});
+    }
+
+    await begin('admin', 'streams', {search: 'b-1'}, '5 streams');
+    await assertAllIn('td[data-title=Stream]');
+    await assertAllIn('td[data-title="Last event"]');
+    await open('all?prefix=a&type=a', 'a b-1');
+    await assertAllIn('.place bdi');
+    await assertAllIn('.type');
+    await open('groups', 'blanks');
+    await assertAllIn('tr:has-text("blanks") td[data-title=Group]');
+  },
 };

@@ -131,18 +131,28 @@ module.exports = {
     await enter('[name=jump]', '7@order-1', '#7');
   },
 
-  async 'a denied view names the right and opens a stream'({page, order, append, begin, open, enter, look}) {
+  async 'a denied view names the permission and opens a stream'({page, order, append, begin, open, enter, look}) {
     await append('readable');
     await order('metadata', {stream: 'private', metadata: '{"$acl":{"$r":"$admins"}}'});
-    await begin('guest', 'all', {}, 'needs the right to read $all');
+    await begin('guest', 'all', {}, 'needs permission to read $all');
     await look('denied');
     await enter('[aria-label="Stream name"]', 'readable', '#0');
     await enter('[aria-label^="Time"]', 'C:1/P:1', 'You are not allowed to look up this event');
-    await open('stream?name=private', 'needs the right to read the stream private');
+    await open('stream?name=private', 'Users in $admins may read private');
 
     await page.click('button:text("Sign out")');
-    await open('streams', 'needs the right to read $all');
+    await open('streams', 'needs permission to read $all');
     await look('denied-anonymous');
     await enter('[aria-label="Stream name"]', 'readable', '#0');
+  },
+
+  async 'a selection that has changed is refused, and the message names the selection'({page, order, begin, click, see}) {
+    await begin('admin', 'group', await parkThree(order, 'competing'), '3 messages');
+    await click('#1');
+    await page.click('[open] button:text("Discard up to here…")');
+    await see('Discard 2 messages?');
+    await order('metadata', {stream: '$persistentsubscription-competing::workers-parked', metadata: '{"$tb":1}'});
+    await page.click('dialog .danger');
+    await see('the number of selected messages is now 1 instead of 2');
   },
 };

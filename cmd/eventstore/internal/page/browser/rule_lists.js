@@ -121,4 +121,60 @@ module.exports = {
     const [download] = await Promise.all([page.waitForEvent('download'), page.click('[aria-label="Download reason"]')]);
     assert.equal(await readFile(await download.path(), 'utf8'), long);
   },
+
+  async 'both ways to a correlation have the same events in the order of the log'({page, order, append, begin, go, texts}) {
+    const events = [['mixed-1', 'T0'], ['mixed-1', 'T1'], ['mixed-1', '$T2'], ['$mixed', 'T3'], ['mixed-2', 'T4']];
+    for (const [stream, type] of events) await append(stream, 1, {type, metadata: '{"$correlationId":"mixed"}'});
+    await order('project');
+    const types = events.map(([, type]) => type);
+    await begin('admin', 'correlation', {id: 'mixed'}, 'oldest first');
+    assert.deepEqual(await texts('.type'), types);
+
+    await page.click('summary');
+    await go(() => page.click('dt:text("Correlation ID") + dd a'), 'events among');
+    assert.deepEqual(await texts('.type'), types);
+  },
+
+  async 'a correlation that is cut says so'({order, append, begin, go, open, click, text}) {
+    await append('wide', 100, {metadata: '{"$correlationId":"wide"}'});
+    await begin('admin', 'correlation', {id: 'wide', stream: 'wide', at: 0}, '100 events among');
+    assert.doesNotMatch(await text(), /is cut/);
+
+    await append('wide', 1000, {metadata: '{"$correlationId":"wide"}'});
+    await order('project');
+    await open('correlation?id=wide&stream=wide&at=0', 'This list is cut: more events');
+    await go(() => click('Look up all of them.'), 'older events with this ID can be missing');
+    await open('correlation?id=wide&steps=100', 'This list is cut: a lookup ends after 1,000 events');
+  },
+
+  async 'the rest of a large event is shown on request'({page, append, begin, open, see, text, look}) {
+    await append('large', 1, {data: JSON.stringify({filler: 'x '.repeat(13_500), last: '<b>end</b>'})});
+    await append('large', 1, {data: '\0'.repeat(3008) + 'the last bytes'});
+    await append('large', 1, {data: 'line\n'.repeat(60_000)});
+    const showMore = () => page.click('button:text("Show more")');
+
+    await begin('admin', 'event', {stream: 'large', at: 0}, 'only the beginning is shown');
+    await look('large');
+    await showMore();
+    await see('"last": "<b>end</b>"');
+    assert.doesNotMatch(await text(), /only the beginning|Show more/);
+
+    await open('event?stream=large&at=1', 'only the beginning is shown');
+    await showMore();
+    await see('|the last bytes|');
+
+    await open('event?stream=large&at=2', 'only the beginning is shown');
+    await showMore();
+    await see('download it to see the rest');
+  },
+
+  async 'a long name leaves room for the data of each row'({page, append, begin, look}) {
+    await append('roomy-1', 1, {type: 'Long'.repeat(60)});
+    await append(`roomy-${'long'.repeat(60)}`);
+    await append('roomy-1', 1, {data: '{"total":24.90}'});
+    await begin('admin', 'all', {prefix: 'roomy-'}, 'total');
+    await look('long-type');
+    const {width} = await page.locator('.gist').first().boundingBox();
+    assert(width > 300, `the data has ${width} pixels`);
+  },
 };

@@ -1,8 +1,10 @@
 package browser_test
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
+	"errors"
 	"flag"
 	"fmt"
 	"log/slog"
@@ -20,6 +22,7 @@ import (
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/admin"
 	"github.com/goeventstore/eventstore/cmd/eventstore/internal/page"
+	"github.com/goeventstore/eventstore/listener"
 	"github.com/goeventstore/eventstore/persistent"
 	"github.com/goeventstore/eventstore/server"
 )
@@ -33,6 +36,8 @@ func TestAListIsTrueAndSkipsNothing(t *testing.T)         { testRule(t, "lists")
 func TestAnOutageShowsAtOnceAndEndsByItself(t *testing.T) { testRule(t, "outages") }
 func TestEachControlDoesWhatItOffers(t *testing.T)        { testRule(t, "controls") }
 func TestWhatIsOnScreenHasAURLForAnyName(t *testing.T)    { testRule(t, "addresses") }
+func TestWhatFailsIsNeverGreen(t *testing.T)              { testRule(t, "verdicts") }
+func TestARefusalSaysWhoMayAndOffersARetry(t *testing.T)  { testRule(t, "refusals") }
 
 // testRule runs the cases in rule_NAME.js against a 4.1 server over TCP, and a 26.1 server over gRPC.
 func testRule(t *testing.T, name string) {
@@ -41,21 +46,27 @@ func testRule(t *testing.T, name string) {
 	for _, protocol := range []string{"TCP", "gRPC"} {
 		t.Run(protocol, func(t *testing.T) {
 			r := newRig(t, protocol == "gRPC")
-			control := httptest.NewServer(r)
-			defer control.Close()
-
-			runScript(t, "rules.js", map[string]any{
-				"chromium": chromium,
-				"rule":     name,
-				"cases":    *cases,
-				"patience": patience.Milliseconds(),
-				"shots":    *shots,
-				"protocol": protocol,
-				"page":     r.page,
-				"control":  control.URL,
-			})
+			runRule(t, chromium, name, protocol, r.page, r)
 		})
 	}
+}
+
+// runRule runs the cases in rule_NAME.js against the web UI at the URL web. orders serves what they ask for.
+func runRule(t *testing.T, chromium, name, protocol, web string, orders http.Handler) {
+	t.Helper()
+	control := httptest.NewServer(orders)
+	defer control.Close()
+
+	runScript(t, "rules.js", map[string]any{
+		"chromium": chromium,
+		"rule":     name,
+		"cases":    *cases,
+		"patience": patience.Milliseconds(),
+		"shots":    *shots,
+		"protocol": protocol,
+		"page":     web,
+		"control":  control.URL,
+	})
 }
 
 // quiet keeps the outages and parked messages, which are intended, out of the log.
@@ -70,12 +81,16 @@ type rig struct {
 	// Only one order runs at a time, because a script waits for each reply.
 	server *server.Server // nil while it is stopped
 	client *eventstore.Client
+
+	stopListener func() error // nil unless a listener runs
 }
 
 // order is what a script asks of a rig.
 type order struct {
 	Do                                    string
 	Stream, Type, Metadata, Group, Reason string
+	Data                                  string // of the events to append; the default is an empty object
+	Roles                                 []string
 	Count                                 int
 }
 
@@ -139,6 +154,9 @@ func (r *rig) stop() error {
 		return nil
 	}
 	defer func() { r.server = nil }()
+	if err := r.endListener(); err != nil {
+		return err
+	}
 	if err := r.client.Close(); err != nil {
 		return err
 	}
@@ -185,16 +203,67 @@ func (r *rig) obey(ctx context.Context, o *order) (err error) {
 		err = persistent.Delete(ctx, r.client, o.Stream, o.Group)
 	case "park":
 		err = r.park(ctx, o)
+	case "listen":
+		err = r.listen(ctx, o)
+	case "setRoles":
+		err = r.setRoles(ctx, o.Roles)
 	default:
 		err = fmt.Errorf("there is no order %q", o.Do)
 	}
 	return err
 }
 
+// setRoles replaces the roles of the user guest.
+func (r *rig) setRoles(ctx context.Context, roles []string) error {
+	a, err := r.admin()
+	if err != nil {
+		return err
+	}
+	return a.UpdateUser(ctx, "guest", "Guest", roles)
+}
+
+// listen replaces the running listener with one that reports under the name of its stream. Its handler fails with the
+// reason of the order, if there is one.
+func (r *rig) listen(ctx context.Context, o *order) error {
+	if err := r.endListener(); err != nil {
+		return err
+	}
+
+	cfg := listener.Config{Name: o.Stream, Stream: o.Stream, Store: listener.MemoryStore(), Report: true}
+	l, err := listener.New(r.client, cfg, func(context.Context, eventstore.ResolvedEvent) error {
+		if o.Reason == "" {
+			return nil
+		}
+		return errors.New(o.Reason)
+	})
+	if err != nil {
+		return err
+	}
+
+	running, cancel := context.WithCancel(context.WithoutCancel(ctx))
+	ended := make(chan error, 1) // gets the result of Run
+	go func() { ended <- l.Run(running) }()
+	r.stopListener = func() error {
+		cancel()
+		return <-ended
+	}
+	return nil
+}
+
+func (r *rig) endListener() error {
+	stop := r.stopListener
+	if stop == nil {
+		return nil
+	}
+	r.stopListener = nil
+	return stop()
+}
+
 func (r *rig) append(ctx context.Context, o *order) error {
+	data := []byte(cmp.Or(o.Data, "{}"))
 	events := make([]eventstore.EventData, o.Count)
 	for i := range events {
-		events[i] = eventstore.EventData{Type: o.Type, JSON: true, Data: []byte("{}"), Metadata: []byte(o.Metadata)}
+		events[i] = eventstore.EventData{Type: o.Type, JSON: json.Valid(data), Data: data, Metadata: []byte(o.Metadata)}
 	}
 
 	for batch := range slices.Chunk(events, 1000) {

@@ -19,6 +19,10 @@ const keyName = 'key' + location.pathname.slice(1);
 export const sessionKey = () => localStorage.getItem(keyName);
 export const setSessionKey = key => key ? localStorage.setItem(keyName, key) : localStorage.removeItem(keyName);
 
+// A session that has ended without a sign-out leaves an empty key, so that each tab can tell the user.
+const endSession = () => localStorage.setItem(keyName, '');
+export const hasSessionEnded = () => sessionKey() === '';
+
 // connection is aborted while the server or the handler cannot be reached. Its reason is a Problem.
 let connection = new AbortController();
 
@@ -39,7 +43,7 @@ async function call(method, route, params, signal) {
   }
 
   const key = sessionKey();
-  const options = {method, signal: AbortSignal.any(signals), headers: {'Eventstore-Page-Key': key ?? 'none'}};
+  const options = {method, signal: AbortSignal.any(signals), headers: {'Eventstore-Page-Key': key || 'none'}};
   const sending = method === 'GET' ? fetch(`api/${route}?${text}`, options) : fetch(`api/${route}`, {...options, body: query(params)});
   const reply = await sending.catch(error => {
     throw options.signal.aborted ? error : new Problem('down', notResponding);
@@ -50,7 +54,7 @@ async function call(method, route, params, signal) {
   }
   if (reply.headers.get('Content-Type') !== 'application/json') return reply.blob();
   const result = await reply.json();
-  if (result.problem === 'login' && key === sessionKey()) setSessionKey('');
+  if (result.problem === 'login' && key && key === sessionKey()) endSession();
   if (result.problem) throw Object.assign(new Problem(result.problem, result.message), {isSoftDeleted: result.isSoftDeleted});
   return result;
 }
@@ -132,16 +136,16 @@ export async function repeat(pause, signal, status, step) {
   }
 }
 
-// watchConnection checks the connection for as long as the page is open. It passes the text of an outage, or undefined,
-// to report. It calls reconnected when the server is reached after a loss or through a new connection, because it may
-// then have other events.
+// watchConnection checks the connection for as long as the page is open. It calls report with the text of an outage, or
+// undefined, and with whether reconnecting is useless. It calls reconnected when the server is reached after a loss or
+// through a new connection, because it may then have other events.
 export async function watchConnection(report, reconnected) {
   for (let lastID; ; await sleep(watchPause)) {
     if (document.hidden) continue;
 
-    const {id, outage, isLost} = await get('connection', {}, AbortSignal.timeout(watchTimeout))
+    const {id, outage, isLost, isRefused} = await get('connection', {}, AbortSignal.timeout(watchTimeout))
       .catch(error => ({outage: error instanceof Problem ? error.message : notResponding, isLost: error.kind === 'down'}));
-    report(outage);
+    report(outage, isRefused);
     if (isLost) connection.abort(new Problem('down', 'The server cannot be reached.'));
     if (!id) continue;
 

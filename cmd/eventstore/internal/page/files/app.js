@@ -1,11 +1,12 @@
 // Shows the view that the URL names after its #, and signs people in and out. For all views, it reports outages and
 // failures, and keeps the opened events in the URL.
-import {enter, get, go, oneAtATime, post, present, Problem, reload, remember, repeat, sessionKey, setSessionKey, watchConnection} from './api.js';
+import {enter, get, go, hasSessionEnded, oneAtATime, post, present, Problem, reload, remember, repeat, sessionKey, setSessionKey, watchConnection} from './api.js';
 import {correlation} from './correlation.js';
-import {fill, h, heading, note, textbox, url} from './dom.js';
+import {fill, h, heading, nameText, note, textbox, url} from './dom.js';
 import {group, groups} from './groups.js';
 import {isIndex, reopen} from './list.js';
 import {listener} from './listener.js';
+import {retryButton, whoMayRead} from './refusal.js';
 import {listeners, status} from './status.js';
 import {all, event, stream, streams} from './streams.js';
 
@@ -17,13 +18,16 @@ const account = document.getElementById('account');
 let leaving = new AbortController();
 let shownKey = sessionKey(); // the session whose data is on screen
 
-function signInForm(reason) {
+function signInForm() {
+  const reason = hasSessionEnded() ? 'Your session has ended. Sign in again.' : 'Use your credentials for the server.';
   const status = h('p.error', {role: 'alert'});
   const send = oneAtATime(async form => {
     try {
       setSessionKey((await post('sign-in', Object.fromEntries(new FormData(form)))).key);
       await get('session', {}).catch(error => {
-        throw error.kind !== 'login' ? error : new Problem('failed', 'The session cookie did not reach the server. Allow cookies for this site, and make sure that any proxy forwards them.');
+        if (error.kind !== 'login') throw error;
+        setSessionKey(''); // the session has never worked, so it has not ended either
+        throw new Problem('failed', 'The session cookie did not reach the server. Allow cookies for this site, and make sure that any proxy forwards them.');
       });
       reload();
     } catch (error) {
@@ -42,7 +46,7 @@ function signInForm(reason) {
 
 function signIn() {
   leaving.abort();
-  show(signInForm('Use your credentials for the server.'));
+  show(signInForm());
 }
 
 function signOut() {
@@ -52,15 +56,15 @@ function signOut() {
 }
 
 function showAccount(user) {
-  fill(account, user && h('bdi', null, user), h('button.plain', {click: user ? signOut : signIn}, user ? 'Sign out' : 'Sign in'));
+  fill(account, user && nameText(user), h('button.plain', {click: user ? signOut : signIn}, user ? 'Sign out' : 'Sign in'));
 }
 
-// neededRight says what a view requires, and offers what works without it.
-function neededRight(name, params) {
+// neededPermission says who may see a view, and offers what works for others.
+function neededPermission(name, params) {
   if (['group', 'groups'].includes(name)) return note('This view needs a user whom the server allows to see its groups, such as one in $ops or $admins.');
 
   const read = {stream: params.name, all: '$all', streams: '$all'}[name] ?? params.stream ?? '$all';
-  if (read !== '$all' && !isIndex(read)) return note('This view needs the right to read the stream ', h('bdi', null, read), ', which its ACL or the default ACL grants as $r.');
+  if (read !== '$all' && !isIndex(read)) return note('This view needs permission to read a stream. ', whoMayRead(read));
 
   const input = textbox({required: true, 'aria-label': 'Stream name', placeholder: 'Stream name'});
   const submit = event => {
@@ -68,7 +72,7 @@ function neededRight(name, params) {
     go(url('stream', {name: input.value}));
   };
   return [
-    note('This view needs the right to read $all, which by default only $admins have. Without it, you can open a stream by its name.'),
+    note('This view needs permission to read $all. ', whoMayRead('$all'), ' Other users can open a stream by its name.'),
     h('form.filters.single', {submit}, input, h('button', null, 'Open stream')),
   ];
 }
@@ -77,17 +81,18 @@ function failure(error, user, name, params) {
   if (!(error instanceof Problem)) console.error(error);
   switch (error.kind) {
     case 'login':
+      shownKey = sessionKey();
       showAccount('');
-      return signInForm(user === '' ? 'Use your credentials for the server.' : 'Your session has ended.');
+      return signInForm();
     case 'denied':
-      if (!user) return [signInForm('Use your credentials for the server.'), h('div.needed', null, neededRight(name, params))];
-      return [heading('', 'Access denied'), note(`The user ${user} is not allowed to see this.`), neededRight(name, params)];
+      if (!user) return [signInForm(), h('div.needed', null, neededPermission(name, params), retryButton())];
+      return [heading('', 'Access denied'), note('The user ', nameText(user), ' is not allowed to see this.'), neededPermission(name, params), retryButton()];
     case 'deleted':
       return [heading('', 'Deleted'), note('This stream has been permanently deleted.')];
     case 'down':
       return [heading('', 'No connection'), note(error.message, ' This view loads by itself when the outage ends.')];
   }
-  return [heading('', error.kind === 'missing' ? 'Not found' : 'Request failed'), note(error.message), h('button', {click: reload}, 'Retry')];
+  return [heading('', error.kind === 'missing' ? 'Not found' : 'Request failed'), note(error.message), retryButton()];
 }
 
 function show(content) {
@@ -109,6 +114,7 @@ async function route(shownFailure) {
   const section = {stream: 'streams', group: 'groups', listener: 'listeners'}[name] ?? name;
   for (const a of document.querySelectorAll('header nav a')) a.ariaCurrent = a.hash === '#' + section ? 'page' : null;
 
+  const hasJustEnded = shownKey && hasSessionEnded();
   if (shownKey !== sessionKey()) {
     shownKey = sessionKey();
     fill(main);
@@ -119,6 +125,9 @@ async function route(shownFailure) {
 
   let user;
   try {
+    // Otherwise a view that anyone may see would go on with fewer permissions, and not say why.
+    if (hasJustEnded) throw new Problem('login', 'The session has ended.');
+
     const session = await get('session', {}, signal);
     user = session.user;
     fill(document.getElementById('server'), session.server);
@@ -152,10 +161,17 @@ function followLink(event) {
   if (isPlain && event.target.closest('a')?.href === location.href) reload();
 }
 
-function showOutage(text) {
+function showOutage(text, isRefused) {
   const banner = document.getElementById('outage');
-  const whole = text ? `${text} What you see may be out of date. This page recovers by itself.` : '';
-  if (banner.textContent !== whole) fill(banner, whole); // a screen reader announces each change
+  const advice = isRefused
+    ? 'If the server has a new certificate, as after a restart of eventstore dev --tls, restart eventstore page with the new connection string.'
+    : 'This page recovers by itself.';
+  const whole = text ? `${text} What you see may be out of date. ${advice}` : '';
+  if (banner.textContent === whole) return; // a screen reader announces each change
+
+  fill(banner, whole);
+  // The sign-in form is not loaded again after an outage, because it would lose what the user has typed.
+  if (!text) main.querySelector('.sign-in .error')?.replaceChildren();
 }
 
 // The event storage means that another tab has signed in or out.

@@ -1,8 +1,9 @@
 // The view of the events with one correlation id.
 import {get, go, oneAtATime, remember, unless} from './api.js';
-import {count, fill, h, heading, link, note, number, streamLink, textbox, url} from './dom.js';
+import {count, fill, h, heading, link, nameText, note, number, streamLink, textbox, url} from './dom.js';
 import {findPosition} from './jump.js';
 import {emptyList, rows, showRows} from './list.js';
+import {refusal, whoMayRead} from './refusal.js';
 import {time} from './time.js';
 
 const maxFound = 1000; // after so many events, a lookup offers no further search
@@ -28,18 +29,21 @@ async function around({id, stream, at}, signal, progress) {
   if (stream !== '$all') {
     const found = await findPosition({list: '$all', stream, at}, signal, progress).catch(unless('denied'));
     if (found.denied) {
-      limited = note('You are not allowed to read $all, so this list has only the events of ', streamLink(stream), '.');
+      limited = refusal('You are not allowed to read $all, so this list has only the events of ', streamLink(stream), '. ', whoMayRead('$all'));
     } else {
       stream = '$all';
       at = found;
       remember({stream, at});
     }
   }
-  const {events, searched, complete} = await get('correlation', {id, stream, at}, signal);
+  const {events, searched, complete, isCut} = await get('correlation', {id, stream, at}, signal);
+  const lookUpLink = () => link('Search the whole server for this ID.', 'correlation', {id});
   return [
-    limited, rows(stream, events),
+    limited,
+    isCut && note('This list is cut: more events have this ID than the nearest ones that are shown. ', lookUpLink()),
+    rows(stream, events),
     h('p.foot', null, `${count(events.length, 'event')} among ${complete ? 'all' : 'the nearest'} ${number(searched)}, oldest first. `,
-      (limited || !complete) && link('Search the whole server for this ID.', 'correlation', {id})),
+      (limited || !complete) && lookUpLink()),
   ];
 }
 
@@ -64,9 +68,9 @@ async function lookUp({id, steps}, signal, progress) {
   async function search() {
     [log, links] = await Promise.all([read(log), read(links)]);
     searches++;
-    const name = e => `${(e.target ?? e).number}@${(e.target ?? e).stream}`;
-    const inLog = new Set(log.events.map(name));
-    const found = [...log.events.map(e => ['$all', e]), ...links.events.filter(e => !inLog.has(name(e))).map(e => [links.stream, e])];
+    const found = merge(log, links);
+    const isDone = log.end && links.end;
+    const isFull = !isDone && found.length >= maxFound;
     const isSearched = !log.denied || !links.denied;
     const isWhole = log.end && !log.denied;
     const nothing = isWhole ? 'No event with this ID was found.' : 'No event with this ID was found in what could be searched so far.';
@@ -74,9 +78,11 @@ async function lookUp({id, steps}, signal, progress) {
     showRows(list, found.reverse());
     fill(summary,
       found.length === 0 && note(isSearched ? nothing : 'Nothing could be searched.'),
-      h('p.foot', {role: 'status'}, found.length > 0 && `${count(found.length, 'event')}, oldest first. `, extent(log, links)));
-    const isDone = log.end && links.end;
-    further.hidden = isDone || found.length >= maxFound;
+      h('p.foot', {role: 'status'}, found.length > 0 && `${count(found.length, 'event')}, oldest first. `, extent(log, links)),
+      isFull && note(`This list is cut: a lookup ends after ${count(maxFound, 'event')}, so older ones can be missing.`),
+      log.denied && refusal('You are not allowed to search $all. ', whoMayRead('$all')),
+      links.denied && refusal('You are not allowed to read the links to events with this ID. ', whoMayRead(links.stream)));
+    further.hidden = isDone || isFull;
     if (searches > 1) remember({steps: searches});
   }
 
@@ -88,12 +94,25 @@ async function lookUp({id, steps}, signal, progress) {
   return [list, summary, h('nav.pages', null, further), status];
 }
 
+// merge returns the events of both sources as [stream, event], each once, and the newest first. An event that only the
+// links have keeps its place among the other links, and is the oldest if no link after it leads to an event of the log.
+function merge(log, links) {
+  const name = e => `${(e.target ?? e).number}@${(e.target ?? e).stream}`;
+  const newerThan = new Map(log.events.map(e => [name(e), []]));
+  const unplaced = [];
+  for (const e of links.events) {
+    if (newerThan.has(name(e))) newerThan.get(name(e)).push(...unplaced.splice(0));
+    else unplaced.push([links.stream, e]);
+  }
+  return [...log.events.flatMap(e => [...newerThan.get(name(e)), [log.stream, e]]), ...unplaced];
+}
+
 // extent says how far a lookup has looked.
 function extent(log, links) {
-  const searched = log.denied ? 'You are not allowed to search $all.'
-    : log.end ? `Searched all ${count(log.searched, 'event')}.`
-      : [`Searched the last ${count(log.searched, 'event')}, back to `, time(log.reached), '.'];
-  if (links.denied) return [searched, ` You are not allowed to read ${links.stream}.`];
+  const searched = !log.denied && (log.end
+    ? `Searched all ${count(log.searched, 'event')}.`
+    : [`Searched the last ${count(log.searched, 'event')}, back to `, time(log.reached), ', so older events with this ID can be missing.']);
+  if (links.denied) return searched;
   if (links.events.length > 0) return [searched, links.end ? ' Read all of ' : ' Read the newest events of ', streamLink(links.stream), '.'];
-  return [searched, (log.denied || !log.end) && ` There is no stream ${links.stream}, which the $by_correlation_id projection would write.`];
+  return [searched, (log.denied || !log.end) && [' There is no stream ', nameText(links.stream), ', which the $by_correlation_id projection would write.']];
 }

@@ -3,7 +3,10 @@
 // Characters that are invisible or that change the direction of their neighbours.
 const hidden = /[\0-\x08\x0b\x0c\x0e-\x1f\x7f-\x9f\u061c\u200b\u200e\u200f\u2028-\u202e\u2066-\u2069\ufeff]/g;
 
-export const visible = text => String(text).replace(hidden, c => '\\u' + c.charCodeAt(0).toString(16).padStart(4, '0'));
+const shortEscapes = {'\t': '\\t', '\n': '\\n', '\r': '\\r'};
+const escaped = c => shortEscapes[c] ?? '\\u' + c.charCodeAt(0).toString(16).padStart(4, '0');
+
+export const visible = text => String(text).replace(hidden, escaped);
 
 const nodes = children => children.flat(Infinity).filter(c => c || c === 0).map(c => c instanceof Node ? c : visible(c));
 
@@ -41,8 +44,12 @@ export const query = params =>
 
 const maxShownName = 200; // characters
 
-// wholeName shows the spaces at the ends of a name, which would otherwise look like another name.
-export const wholeName = name => name.replace(/^ +|(?<! ) +$/g, spaces => '␣'.repeat(spaces.length));
+// wholeName shows the white space with which a name would look like another name. That is all of it, except for a
+// single space between other characters.
+export const wholeName = name => name.replace(/ {2,}|^ | $/g, spaces => '␣'.repeat(spaces.length)).replace(/[^\S ]/g, escaped);
+
+// nameText shows a name that is not a link.
+export const nameText = name => h('bdi', null, wholeName(name));
 
 // shortName is for a name that links to a view with its wholeName.
 export function shortName(name) {

@@ -1,6 +1,7 @@
 // Shows one event: as a row of a list, and with all its fields.
 import {get, oneAtATime} from './api.js';
-import {fill, h, link, note, shortName, size, streamLink} from './dom.js';
+import {fill, h, link, shortName, size, streamLink, wholeName} from './dom.js';
+import {refusal, whoMayRead} from './refusal.js';
 import {time} from './time.js';
 
 const tokens = /"(?:[^"\\]|\\.)*"?|\{\s*\}|\[\s*\]|[{}[\],:]|[^\s"{}[\],:]+/g;
@@ -25,21 +26,44 @@ function layOut(text) {
 
 // part shows the data, the metadata or the reason for parking of an event that was read from a stream.
 export function part(stream, e, name, title) {
-  const {kind, text, cut, size: bytes} = e[name];
-  const status = h('p.error', {role: 'alert'});
-  const save = oneAtATime(async () => {
-    try {
-      const href = URL.createObjectURL(await get('download', {stream, at: e.at, part: name}));
-      h('a', {href, download: `${e.id}-${name}.${{json: 'json', text: 'txt', binary: 'bin'}[kind]}`}).click();
-      setTimeout(() => URL.revokeObjectURL(href), 60_000);
-    } catch (error) {
-      fill(status, error.message);
-    }
+  const {kind, cut, size: bytes} = e[name];
+  const wanted = {stream, at: e.at, part: name};
+  const status = h('div', {role: 'alert'});
+  const extent = h('span');
+  const content = h('pre', {tabindex: 0});
+
+  function show(preview, ifCut) {
+    fill(extent, size(bytes), preview.cut && ifCut);
+    fill(content, preview.kind === 'json' ? layOut(preview.text) : preview.text);
+    content.className = preview.kind;
+  }
+
+  // button returns a button that shows the failures of its action.
+  function button(text, label, action) {
+    const click = oneAtATime(async () => {
+      try {
+        await action();
+        fill(status);
+      } catch (error) {
+        fill(status, error.kind === 'denied' ? refusal('You are not allowed to read this event. ', whoMayRead(stream)) : h('p.error', null, error.message));
+      }
+    });
+    return h('button.plain', {click, 'aria-label': label}, text);
+  }
+
+  const more = button('Show more', `Show more of the ${name}`, async () => {
+    show(await get('preview', wanted), ', too large to show whole: download it to see the rest');
+    more.remove();
+    content.focus();
   });
-  return h('section', null,
-    h('div.caption', null, h('h3', null, title), h('span', null, size(bytes), cut && ', only the beginning is shown'),
-      bytes > 0 && h('button.plain', {click: save, 'aria-label': `Download ${name}`}, 'Download')),
-    status, bytes > 0 && h(`pre.${kind}`, {tabindex: 0}, kind === 'json' ? layOut(text) : text));
+  const save = button('Download', `Download ${name}`, async () => {
+    const href = URL.createObjectURL(await get('download', wanted));
+    h('a', {href, download: `${e.id}-${name}.${{json: 'json', text: 'txt', binary: 'bin'}[kind]}`}).click();
+    setTimeout(() => URL.revokeObjectURL(href), 60_000);
+  });
+
+  show(e[name], ', only the beginning is shown');
+  return h('section', null, h('div.caption', null, h('h3', null, title), extent, cut && more, bytes > 0 && save), status, bytes > 0 && content);
 }
 
 const eventLink = p => link(`${p.number}@${shortName(p.stream)}`, 'event', {stream: p.stream, at: p.number});
@@ -50,7 +74,7 @@ export function fields(stream, e) {
   const inAll = stream === '$all';
   return h('div.fields', null,
     h('div', null,
-      e.target && !inAll && note('The target of this link has been deleted, or you are not allowed to read it.'),
+      e.target && !inAll && refusal('The target of this link has been deleted, or you are not allowed to read it. ', whoMayRead(e.target.stream)),
       e.reason && part(stream, e, 'reason', 'Reason for parking'),
       part(stream, e, 'data', 'Data'), e.metadata.size > 0 && part(stream, e, 'metadata', 'Metadata')),
     h('dl', null,
@@ -76,7 +100,7 @@ export function row(stream, e) {
   const details = h('details', {'data-at': e.at, 'data-open': openName(stream, e), 'data-id': e.id},
     h('summary', null,
       h('span.place', null, place.stream !== stream && h('bdi', null, shortName(place.stream)), h('span.muted', null, `#${place.number}`)),
-      h('span.type', null, isDead ? 'dead link' : e.type),
+      h('span.type', null, isDead ? 'dead link' : wholeName(e.type)),
       e.reason ? h('span.reason', null, e.reason.text.slice(0, maxGist)) : h('span.gist', null, gist),
       time(e.created)));
   details.addEventListener('toggle', () => details.append(fields(stream, e)), {once: true});

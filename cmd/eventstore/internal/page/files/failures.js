@@ -1,13 +1,14 @@
 // What a listener has not handled: its own error, its held keys and their partitions, and its skipped and parked events.
 import {present, remember} from './api.js';
-import {count, h, link, note, number, refill, table, url} from './dom.js';
+import {count, h, link, nameText, note, number, refill, table, url, wholeName} from './dom.js';
+import {refusal} from './refusal.js';
 import {age} from './time.js';
 
 const titles = {held: 'Held keys', skipped: 'Skipped events', parked: 'Parked events'};
 const firstRows = 5; // errors of a section, and rows of an error, until the user asks for all
 
-const eventLink = ({name, place}) => place ? link(name, 'event', {stream: place.stream, at: place.number}) : h('bdi', null, name);
-const recordsLink = l => link(l.failureStream, 'streams', {search: l.failureStream});
+const eventLink = ({name, place}) => place ? link(wholeName(name), 'event', {stream: place.stream, at: place.number}) : nameText(name);
+const recordsLink = l => link(wholeName(l.failureStream), 'streams', {search: l.failureStream});
 const heldKeys = l => l.causes.filter(c => c.kind === 'held').flatMap(c => c.failed);
 
 // amount says how many keys and events a list of failures has. Only held ones have keys.
@@ -25,11 +26,14 @@ function rows(failed, now) {
   const [{held, partition}] = failed;
   if (!held) return table(['Event', ' Age'], failed.map(f => [eventLink(f), age(f.created, now)]));
   return table(['Key', 'First held event', ...partition ? [' Partition'] : [], ' Held events', ' Age'],
-    failed.map(f => [h('bdi', null, f.key || '""'), eventLink(f), ...partition ? [f.partition] : [], number(f.held), age(f.created, now)]));
+    failed.map(f => [nameText(f.key || '""'), eventLink(f), ...partition ? [f.partition] : [], number(f.held), age(f.created, now)]));
 }
 
 function unread(l) {
-  if (l.unread === 'denied') return note('You are not allowed to read the records of its held, skipped or parked events, so those may be missing here.');
+  if (l.unread === 'denied') {
+    return refusal('You are not allowed to read the records of its held, skipped or parked events, so those may be missing here. ',
+      'Users in $admins may, and so may those who may read the streams that begin with ', recordsLink(l), '.');
+  }
   return l.unread && note('Only a part of its held, skipped or parked events was read, so there can be more than this page shows. ',
     'Their records are in streams that begin with ', recordsLink(l), '.');
 }
@@ -58,7 +62,7 @@ export function failuresPart({stream, partition}) {
     const [some, button] = shortened(`${kind} ${error}`, failed, kind === 'held' ? 'keys' : 'events');
     return h('section.card.cause', null,
       h('div', null, h('h3', null, error || 'No error given'), h('p', null, amount(failed, l.unread))), rows(some, l.time), button,
-      error.endsWith('…') && h('p.foot', null, 'The stored error is in the streams that begin with ', recordsLink(l), '.'));
+      error.includes(' … ') && h('p.foot', null, 'The stored error is in the streams that begin with ', recordsLink(l), '.'));
   }
 
   function section(kind) {

@@ -1,7 +1,7 @@
 // The views of groups.
 import {get, repeat} from './api.js';
 import {chart, rateText, record} from './chart.js';
-import {checkpointLink, count, fact, h, heading, lag, link, note, number, parkedCount, refill, streamLink, table, tile} from './dom.js';
+import {checkpointLink, count, fact, h, heading, lag, link, nameText, note, number, parkedCount, refill, shortName, streamLink, table, tile} from './dom.js';
 import {parkedPart} from './parked.js';
 import {judgment} from './status.js';
 import {age} from './time.js';
@@ -16,7 +16,7 @@ export async function groups(_, signal) {
     refill(list,
       groups.length === 0 ? note('The server has no groups.') : table(['Group', 'Stream', ' Lag', ' Oldest waiting', ' Deliveries/s', ' Consumers', ' Parked'],
         groups.slice(0, maxGroups).map(g => [
-          link(g.name, 'group', {stream: g.stream, name: g.name}), g.stream,
+          link(shortName(g.name), 'group', {stream: g.stream, name: g.name}), nameText(g.stream),
           lag(g), age(g.oldestWaiting, Date.now()), rateText(record(g.parkedStream, g).at(-1).rate), g.consumers, parkedCount(g.parked),
         ])),
       groups.length > maxGroups && h('p.foot', null, `Showing the first ${maxGroups} of ${count(groups.length, 'group')}.`));
@@ -41,7 +41,7 @@ function consumers({consumers, connections = []}) {
   return [
     h('h2.part', null, 'Consumers'),
     consumers === 0 ? note('No consumer is connected.') : table(['Name', 'Address', 'User', ' In flight', ' Free slots', ' Deliveries'],
-      connections.map(c => [c.name || '–', c.from, c.user, number(c.inFlight), number(c.slots), number(c.processed)])),
+      connections.map(c => [nameText(c.name || '–'), c.from, c.user && nameText(c.user), number(c.inFlight), number(c.slots), number(c.processed)])),
     connections.length < consumers && h('p.foot', null, `Showing ${number(connections.length)} of ${count(consumers, 'consumer')}.`),
   ];
 }

@@ -4,6 +4,7 @@ import {get, reload, remember, repeat, unless} from './api.js';
 import {badge, checkbox, count, fill, h, link, note, url} from './dom.js';
 import {openName, row} from './event.js';
 import {findPlace} from './jump.js';
+import {refusal, whoMayRead} from './refusal.js';
 import {time} from './time.js';
 
 const maxLive = 200; // rows of a live list
@@ -236,7 +237,11 @@ function follow(page, source, list, control, signal, changed) {
 
 // whyEmpty says why a page has no events.
 function whyEmpty(page, {stream, filter}, params) {
-  if (page.failure) return note(page.failure.kind === 'denied' ? 'You are not allowed to look up this event: ' : 'Not found: ', page.failure.message);
+  if (page.failure?.kind === 'denied') {
+    const [, own] = params.at?.match(/^\d+@(.+)$/s) ?? []; // without a stream, only a position needs more than the list
+    return refusal('You are not allowed to look up this event. ', whoMayRead(own ?? '$all'));
+  }
+  if (page.failure) return note('Not found: ', page.failure.message);
   if (page.isSoftDeleted) return note('This stream has been deleted. An append would recreate it.');
   if (page.missing) return missing(filter.prefix || stream);
   if (!page.end) return note(`No match among ${count(page.searched, 'event')}. Continue to the next page to search further.`);

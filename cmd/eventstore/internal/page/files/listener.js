@@ -1,7 +1,7 @@
 // The view of a listener, or of the deadline of a saga.
 import {get, repeat} from './api.js';
 import {chart, record} from './chart.js';
-import {checkpointLink, fact, h, heading, lag, link, number, refill, streamLink, tile} from './dom.js';
+import {checkpointLink, fact, h, heading, lag, link, nameText, number, refill, streamLink, tile} from './dom.js';
 import {failuresPart, ownError, partitions} from './failures.js';
 import {builds, deadlineFigures, judgment, notChecked} from './status.js';
 import {age, duration} from './time.js';
@@ -13,11 +13,11 @@ const deadlineFacts = d => h('dl.card.facts', null,
 
 function facts(l) {
   return h('dl.card.facts', null,
-    l.model && fact('Build', h('bdi', null, l.name)),
+    l.model && fact('Build', nameText(l.name)),
     fact('Stream', l.stream ? streamLink(l.stream) : '?'),
     fact('Checkpoint', checkpointLink(l)),
     fact('Oldest waiting', age(l.oldestWaiting, l.time) || '–'),
-    fact(l.isReport ? 'Reporting instance' : 'Instance', h('bdi', null, l.owner || '–')),
+    fact(l.isReport ? 'Reporting instance' : 'Instance', nameText(l.owner || '–')),
     fact(l.isReport ? 'Last report' : 'Last record', l.state && `${l.state}, `, writtenLink(l)));
 }
 
@@ -26,7 +26,7 @@ function progressTile(l) {
   const show = (value, part, hint) => tile('Progress', value, h('progress.meter', {value: part, 'aria-label': 'Progress'}), h('p.axis', null, hint));
   if (l.progress) return show(`${Math.floor(l.progress * 100)}%`, l.progress, l.remainingSeconds ? `about ${duration(l.remainingSeconds)} left` : 'of its stream');
   const isAtEnd = l.lag === '0' && !l.lagIsLowerBound;
-  const keepsUp = l.state === 'caught up' && !['stalled', 'behind', 'unknown'].includes(l.verdict);
+  const keepsUp = l.state === 'caught up' && !['stalled', 'failing', 'behind', 'unknown'].includes(l.verdict);
   if (!isAtEnd && !keepsUp) return show('–', 0, 'not reported');
   const kind = ['held', 'skipped'].find(part => l[part] === l.parked) ?? 'failed';
   const except = l.parked && `except ${number(l.parked)}${l.parkedIsLowerBound ? '+' : ''} ${kind}`;
@@ -43,7 +43,7 @@ export async function listener(params, signal, progress) {
     const l = await get('listener', {stream: params.stream}, signal);
     const isOld = l.verdict === 'old'; // its lag and its failures no longer matter, and the reply leaves them out
     const samples = record(l.checkpointStream, l);
-    view.classList.toggle('troubled', l.isProblem || l.verdict === 'unknown');
+    view.classList.toggle('troubled', l.isProblem || l.isWarning || l.verdict === 'unknown');
     refill(above,
       judgment(l), ownError(l), l.deadlines ? deadlineFacts(l) : facts(l),
       !isOld && !l.deadlines && h('div.tiles', null, tile('Lag', lag(l) ?? '?', chart(samples, 'lag')), progressTile(l)));

@@ -1,12 +1,13 @@
 // The parked messages of a group: their reasons, their list, and replaying or discarding them.
 import {get, oneAtATime, post, unless} from './api.js';
-import {count, fill, h, link, note, number, refill, table} from './dom.js';
+import {count, fill, h, link, note, number, refill, table, wholeName} from './dom.js';
 import {emptyList, showRows} from './list.js';
+import {refusal, retryButton, whoMayRead} from './refusal.js';
 import {time} from './time.js';
 
 const actions = {
-  replay: {verb: 'Replay', style: 'primary', done: 'Replaying', effect: (name, them) => `The consumers of ${name} will receive ${them} again.`},
-  discard: {verb: 'Discard', style: 'danger', done: 'Discarded', effect: (name, them) => `The consumers of ${name} will not receive ${them} again. No events are deleted.`},
+  replay: {verb: 'Replay', style: 'primary', done: 'Replaying', roles: '$ops or $admins', effect: (name, them) => `The consumers of ${name} will receive ${them} again.`},
+  discard: {verb: 'Discard', style: 'danger', done: 'Discarded', roles: '$admins', effect: (name, them) => `The consumers of ${name} will not receive ${them} again. No events are deleted.`},
 };
 
 // scope says which messages a selection has.
@@ -41,7 +42,7 @@ export function parkedPart({stream, name, from = 'start'}, signal, changed) {
 
   // act replays or discards the messages up to the number last, or all of them.
   const act = oneAtATime(async (route, last) => {
-    const {verb, style, effect, done} = actions[route];
+    const {verb, style, effect, done, roles} = actions[route];
     try {
       const {parked, consumers} = await get('group', {stream, name}, signal);
       // A user who may not read the messages can still replay all of them.
@@ -52,7 +53,7 @@ export function parkedPart({stream, name, from = 'start'}, signal, changed) {
       } else {
         const risk = route === 'replay' && consumers === 0 ? 'Warning: no consumer is connected. The server keeps replayed messages only in memory, ' +
           'so a restart, an election or an update of the group loses them. Start a consumer first. ' : '';
-        const text = `${risk}${scope(chosen)} ${effect(name, chosen.count === '1' ? 'it' : 'them')} You cannot undo this.`;
+        const text = `${risk}${scope(chosen)} ${effect(wholeName(name), chosen.count === '1' ? 'it' : 'them')} You cannot undo this.`;
         if (!await ask(`${verb} ${messages}?`, text, `${verb} ${messages}`, style)) return;
         await post(route, {stream, name, count: chosen.count, last: chosen.last});
         fill(outcome, `${done} ${messages}.`);
@@ -60,7 +61,8 @@ export function parkedPart({stream, name, from = 'start'}, signal, changed) {
       shown = undefined;
       await changed();
     } catch (error) {
-      fill(outcome, error.kind === 'denied' ? `You are not allowed to ${route} the messages of this group.` : error.message);
+      const refused = [`You are not allowed to ${route} the messages of this group. Users in ${roles} may. `, retryButton('button.plain')];
+      fill(outcome, error.kind === 'denied' ? refused : error.message);
     }
     outcome.focus();
   });
@@ -99,12 +101,15 @@ export function parkedPart({stream, name, from = 'start'}, signal, changed) {
     const to = (text, from) => link(text, 'group', {stream, name, from});
     refill(above, reasons?.length > 0 && reasonTable(reasons, g.parked, page.events && to));
     if (g.parked === '0') return fill(below, note('There are no parked messages.'));
-    if (!page.events) return fill(below, note(g.parked && `${count(g.parked, 'message')}. `, 'You are not allowed to read the parked messages.'));
+    if (!page.events) {
+      return refill(below, refusal(g.parked && `${count(g.parked, 'message')}. `, 'You are not allowed to read the parked messages. ', whoMayRead(g.parkedStream)));
+    }
     refill(below, h('p.foot', null,
       page.events.length < g.parked && `${number(page.events.length)} of `, `${count(g.parked, 'message')}, oldest first. `,
       routes.length > 0 && `Open one to ${routes.join(' or ')} the messages up to it. `,
       offered.replayAll && !offered.replayUpTo && 'This server can replay only all of them. ',
-      !offered.replayAll && 'Replaying them needs a user in $ops or $admins. ',
+      !offered.replayAll && `Replaying them needs a user in ${actions.replay.roles}. `,
+      !offered.discard && [`Discarding them needs a user in ${actions.discard.roles}. `, retryButton('button.plain'), ' '],
       from !== 'start' && [to('Show the oldest.'), ' '], !page.end && to('Show later ones.', page.next)));
   }
 

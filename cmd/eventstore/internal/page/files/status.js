@@ -1,17 +1,18 @@
 // The first view, which shows what is wrong right now, and its part about listeners. The verdicts and the figures are those of the report.
 import {get, repeat, sessionKey} from './api.js';
-import {count, h, heading, lag, link, note, number, parkedCount, refill, streamLink, table} from './dom.js';
+import {count, h, heading, lag, link, nameText, note, number, parkedCount, refill, shortName, streamLink, table} from './dom.js';
 import {age, time} from './time.js';
 
 const kinds = {node: 'Nodes', group: 'Groups', projection: 'Projections', listener: 'Listeners', deadline: 'Deadlines'};
 const quiet = {ok: 'good', disabled: 'off', old: 'off'};
 
 function nameOf({kind, name, model, stream, checkpointStream}) {
-  if (kind === 'group') return link(name, 'group', {stream, name});
-  if (model) return [h('bdi', null, model), ' ', h('span.build', null, link(name, 'listener', {stream: checkpointStream}))];
-  return checkpointStream ? link(name, 'listener', {stream: checkpointStream}) : h('bdi', null, name);
+  if (kind === 'group') return link(shortName(name), 'group', {stream, name});
+  if (model) return [nameText(model), ' ', h('span.build', null, link(shortName(name), 'listener', {stream: checkpointStream}))];
+  return checkpointStream ? link(shortName(name), 'listener', {stream: checkpointStream}) : nameText(name);
 }
 
+const needsAttention = item => item.isProblem || item.isWarning;
 const tone = item => item.isProblem ? 'bad' : quiet[item.verdict] ?? 'notable';
 const verdict = item => h(`span.verdict.${tone(item)}`, null, item.verdict);
 
@@ -57,12 +58,12 @@ function systemProjections(items) {
 
 // builds shows the builds of a model in the view of one of them.
 export const builds = ({model, builds: items = [], time: now}) => items.length > 1 && [
-  h('h2.part', null, 'Builds of ', h('bdi', null, model)),
+  h('h2.part', null, 'Builds of ', nameText(model)),
   table(['Build', 'Verdict', ' Lag', ' Oldest waiting'], items.map(item =>
-    [link(item.name, 'listener', {stream: item.checkpointStream}), verdict(item), lagOf(item), age(item.oldestWaiting, now)])),
+    [link(shortName(item.name), 'listener', {stream: item.checkpointStream}), verdict(item), lagOf(item), age(item.oldestWaiting, now)])),
 ];
 
-// section shows the items of one kind that are no problem.
+// section shows the items of one kind that need no attention.
 function section(kind, items, now) {
   const hasStream = kind !== 'node' && kind !== 'deadline'; // the columns of the others have all that their detail says
   const first = item => [nameOf(item), hasStream && item.detail && h('p.detail', null, item.detail), failures(item)];
@@ -73,13 +74,14 @@ function section(kind, items, now) {
       items.map(item => [first(item), verdict(item), ...stream(item), ...figures(item, now).map(([, value]) => value)])));
 }
 
-// summary never calls a server healthy of which only a part was checked.
-function summary({items, problems, notes, incomplete, total, time: now}) {
+// summary never calls a server healthy that has a warning, or of which only a part was checked.
+function summary({items, problems, warnings, notes, incomplete, total, time: now}) {
   const isAnonymous = !sessionKey() && notes.length > 0;
   const isPartial = incomplete || notes.length > 0 || items.some(item => item.verdict === 'unknown');
   const partialTitle = total > 0 ? 'Not everything could be checked' : 'Nothing could be checked';
-  const title = problems > 0 ? count(problems, 'problem') : isPartial ? partialTitle : 'No problems found';
-  return h(`div.summary.${problems > 0 ? 'bad' : isPartial ? 'notable' : 'good'}`, null,
+  const findings = [problems > 0 && count(problems, 'problem'), warnings > 0 && count(warnings, 'warning')].filter(Boolean).join(' and ');
+  const title = findings || (isPartial ? partialTitle : 'No problems found');
+  return h(`div.summary.${problems > 0 ? 'bad' : findings || isPartial ? 'notable' : 'good'}`, null,
     h('div', null, h('h2', null, title), h('p', null, 'Checked at ', time(now), '.',
       isAnonymous ? ' Sign in to check more.' : isPartial && ' See below for what was not checked.')),
     isAnonymous && h('button.primary', {click: () => dispatchEvent(new Event('sign-in'))}, 'Sign in'));
@@ -89,13 +91,14 @@ export const notChecked = notes => notes?.length > 0 && [h('h2.part', null, 'Not
 
 function content(report) {
   const {items, notes, total, time: now} = report;
-  const rows = items.filter(item => !item.isProblem && !isQuietSystemProjection(item));
+  const urgent = items.filter(needsAttention);
+  const rows = items.filter(item => !needsAttention(item) && !isQuietSystemProjection(item));
   const others = Object.keys(kinds).map(kind => [kind, rows.filter(item => item.kind === kind)]).filter(([, some]) => some.length > 0);
   return [
     summary(report),
-    report.problems > 0 && h('ul.card.problems', null, items.filter(item => item.isProblem).map(item => problem(item, now))),
+    urgent.length > 0 && h('ul.card.problems', null, urgent.map(item => problem(item, now))),
     notChecked(notes),
-    others.length > 0 && h('h2.part', null, report.problems > 0 ? 'Everything else' : 'Checked'),
+    others.length > 0 && h('h2.part', null, urgent.length > 0 ? 'Everything else' : 'Checked'),
     others.map(([kind, some]) => section(kind, some, now)),
     systemProjections(items.filter(isQuietSystemProjection)),
     report.hint && h('p.foot', null, report.hint),
@@ -107,9 +110,10 @@ function content(report) {
 function listenersOnly(report) {
   const items = report.items.filter(item => item.kind === 'listener' || item.kind === 'deadline');
   const problems = items.filter(item => item.isProblem).length;
+  const warnings = items.filter(item => item.isWarning).length;
   const isCut = report.items.length < report.total;
   return [
-    items.length > 0 ? content({...report, items, problems, total: items.length, incomplete: report.incomplete || isCut})
+    items.length > 0 ? content({...report, items, problems, warnings, total: items.length, incomplete: report.incomplete || isCut})
       : [note(report.notes.length > 0 ? 'No listener was found, but not everything could be checked.' : 'No listener was found.', ' ', report.hint), notChecked(report.notes)],
     isCut && h('p.foot', null, 'The server has too many items to show every listener. Run eventstore status to list them all.'),
   ];

@@ -1,10 +1,11 @@
 // The views of streams and events. A view gets the parameters of its URL, and a signal that ends when the user leaves
 // it.
 import {get, go, present, remember, repeat, sessionKey, unless} from './api.js';
-import {badge, checkbox, count, h, heading, note, number, refill, streamLink, table, textbox, url} from './dom.js';
+import {badge, checkbox, count, h, heading, note, number, refill, streamLink, table, textbox, url, wholeName} from './dom.js';
 import {fields, part} from './event.js';
 import {jumpForm} from './jump.js';
 import {eventPage, isIndex} from './list.js';
+import {refusal, retryButton, whoMayRead} from './refusal.js';
 import {duration, time} from './time.js';
 
 const maxStreams = 100; // rows of the list of streams
@@ -13,7 +14,7 @@ const typingPause = 200; // milliseconds after which the search asks the server 
 function streamRow(s) {
   const name = [streamLink(s.stream), s.deleted && [' ', badge(s.deleted === 'hard' ? 'permanently deleted' : 'deleted')]];
   if (s.deleted === 'hard') return [name, '', '', time(s.created)]; // its last event is only a marker
-  return [name, s.type, s.number >= 0 && s.number, time(s.created)];
+  return [name, wholeName(s.type), s.number >= 0 && s.number, time(s.created)];
 }
 
 export async function streams(params, signal) {
@@ -34,13 +35,14 @@ export async function streams(params, signal) {
     refill(result,
       exact.deleted && note('The stream with this name has been permanently deleted.'),
       exact.isSoftDeleted && note('The stream with this name has been deleted.'),
-      exact.denied && note('You are not allowed to read a stream with this name.'),
+      exact.denied && refusal('You are not allowed to read a stream with this name. ', whoMayRead(search.value)),
+      !recent && refusal('You are not allowed to read $all, so streams cannot be listed. ', whoMayRead('$all')),
       exact.error && h('p.error', null, exact.error),
       found.length > 0 && table(['Stream', 'Last event', ' Last number', ' Written'],
         found.slice(0, maxStreams).map(streamRow)),
       h('p.foot', {role: 'status'},
         exact.stream && 'The first stream has exactly this name. ', exact.missing && !exact.isSoftDeleted && 'No stream has exactly this name. ',
-        recent ? `${count(matches.length, 'stream')} in the last ${count(recent.searched, 'event')}. ` : 'You are not allowed to read $all, so streams cannot be listed. ',
+        recent && `${count(matches.length, 'stream')} in the last ${count(recent.searched, 'event')}. `,
         found.length > maxStreams && `Showing the first ${maxStreams}. `, !search.value && 'Enter an exact name to find any stream.'));
   };
   const lookUp = async () => {
@@ -90,7 +92,9 @@ async function metadataOf(name, signal) {
 
 // metadataLine shows metadata as one line, which opens.
 function metadataLine(name, m, open) {
-  if (!m.data || m.version === '-1') return h('p.foot.metadata', null, m.denied ? 'You are not allowed to read the metadata.' : 'This stream has no metadata.');
+  if (m.denied) return h('p.foot.metadata', null, 'You are not allowed to read the metadata. ', whoMayRead('$$' + name), ' ', retryButton('button.plain'));
+  if (!m.data || m.version === '-1') return h('p.foot.metadata', null, 'This stream has no metadata.');
+
   const effects = [
     m.invalid && 'invalid, so the server ignores it',
     m.deleted ? 'soft-deleted' : m.truncateBefore && `truncated before #${m.truncateBefore}`,
