@@ -143,7 +143,7 @@ module.exports = {
     await append('wide', 1000, {metadata: '{"$correlationId":"wide"}'});
     await order('project');
     await open('correlation?id=wide&stream=wide&at=0', 'This list is cut: more events');
-    await go(() => click('Look up all of them.'), 'older events with this ID can be missing');
+    await go(() => click('Search the whole server'), 'older events with this ID can be missing');
     await open('correlation?id=wide&steps=100', 'This list is cut: a lookup ends after 1,000 events');
   },
 
