@@ -82,7 +82,7 @@ func (r *reporter) firstFailure(c *counts) string {
 	}
 
 	key := slices.Min(slices.Collect(maps.Keys(c.failures)))
-	return fmt.Sprintf("%.200s: %.500s", r.deadline.category.StreamOf(key), redact.Error(c.failures[key]))
+	return fmt.Sprintf("%.200s: %s", r.deadline.category.StreamOf(key), redact.Shorten(redact.Error(c.failures[key])))
 }
 
 // write is safe for concurrent use.

@@ -38,6 +38,9 @@ func TestTheReportOfAListenerWithALargeFilter(t *testing.T) {
 func TestTheStoredProblemsOfAListener(t *testing.T) {
 	known := []string{checkpoints.EventsHeld, checkpoints.HandlerHangs, checkpoints.StoreHangs}
 	require.Equal(t, []string{"events are held", "the handler hangs", "the store hangs"}, known)
+
+	harmless := []string{checkpoints.WaitsForLease, checkpoints.StreamEmpty}
+	require.Equal(t, []string{"the listener waits for the lease", "the stream has no events"}, harmless)
 }
 
 // lastReport returns the last report in a sample, and how many events wait according to it.

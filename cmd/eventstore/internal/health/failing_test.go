@@ -6,13 +6,13 @@ import (
 	"strings"
 	"testing"
 	"time"
-	"unicode/utf8"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/admin"
 	"github.com/goeventstore/eventstore/cmd/eventstore/internal/health"
+	"github.com/goeventstore/eventstore/internal/app/redact"
 	"github.com/goeventstore/eventstore/internal/testkit/incidents"
 	"github.com/goeventstore/eventstore/listener"
 )
@@ -31,7 +31,7 @@ func TestAFailingHandlerIsAWarningBeforeItIsAProblem(t *testing.T) {
 		require.Equal(t, map[string]string{"reports": "failing", "stores": "failing", "waits": "ok"}, verdicts(r, health.Listener))
 		require.Equal(t, 2, r.Warnings())
 		require.Zero(t, r.Problems())
-		require.Equal(t, health.ShortError(failure.Error()), r.Items[0].Failures[0].Error, "the listener and the check cut alike")
+		require.Equal(t, redact.Shorten(failure.Error()), r.Items[0].Failures[0].Error, "the listener and the check cut alike")
 
 		time.Sleep(time.Minute)
 		r = check(t, new(health.Checker), s)
@@ -90,18 +90,4 @@ func TestANoteAboutARefusalSaysWhoMay(t *testing.T) {
 	r, err := new(health.Checker).Check(t.Context(), health.Server{Admin: refused})
 	require.NoError(t, err)
 	require.Equal(t, 1, strings.Count(strings.Join(r.Notes, "\n"), "A user in $admins may"), r.Notes)
-}
-
-func TestAShortErrorKeepsItsStartAndItsEnd(t *testing.T) {
-	fits := strings.Repeat("ü", 500)
-	require.Equal(t, fits, health.ShortError(fits))
-
-	for middle, want := range map[string]string{
-		"ü":      `^startü+ … ü+ cause$`,
-		" layer": `^start( layer)+ …( layer)+ cause$`,
-	} {
-		short := health.ShortError("start" + strings.Repeat(middle, 700) + " cause")
-		require.Regexp(t, want, short)
-		require.LessOrEqual(t, utf8.RuneCountInString(short), 500)
-	}
 }

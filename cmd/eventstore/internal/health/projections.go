@@ -13,6 +13,7 @@ import (
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/admin"
 	"github.com/goeventstore/eventstore/internal/app/backlog"
+	"github.com/goeventstore/eventstore/internal/app/redact"
 	"github.com/goeventstore/eventstore/internal/protocol/index"
 )
 
@@ -84,7 +85,7 @@ func (k *check) checkProjection(ctx context.Context, a *admin.Admin, p *admin.Pr
 	switch {
 	case isFaulted:
 		reason, _, _ := strings.Cut(strings.TrimSpace(p.StateReason), "\n")
-		s.set(Faulted, true, "It failed with %q; fix the cause, then run \"eventstore projections enable\".", ShortError(strings.TrimSpace(reason)))
+		s.set(Faulted, true, "It failed with %q; fix the cause, then run \"eventstore projections enable\".", redact.Shorten(strings.TrimSpace(reason)))
 	case isStopped && s.mayHaveBacklog():
 		s.set(Stopped, true, "Its results are becoming stale; start it with \"eventstore projections enable\".")
 	case isStopped:

@@ -19,7 +19,7 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/admin"
-	"github.com/goeventstore/eventstore/cmd/eventstore/internal/health"
+	"github.com/goeventstore/eventstore/internal/app/redact"
 )
 
 // Config describes the server that the web UI shows.
@@ -229,5 +229,5 @@ func newProblem(err error) problem {
 	case errors.Is(err, eventstore.ErrStreamNotFound), errors.Is(err, eventstore.ErrEventNotFound), errors.Is(err, admin.ErrNotFound):
 		kind = "missing"
 	}
-	return problem{Kind: kind, Message: health.ShortError(err.Error()), IsSoftDeleted: errors.Is(err, errSoftDeleted)}
+	return problem{Kind: kind, Message: redact.Shorten(err.Error()), IsSoftDeleted: errors.Is(err, errSoftDeleted)}
 }

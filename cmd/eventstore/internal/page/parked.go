@@ -10,7 +10,7 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/admin"
-	"github.com/goeventstore/eventstore/cmd/eventstore/internal/health"
+	"github.com/goeventstore/eventstore/internal/app/redact"
 	"github.com/goeventstore/eventstore/internal/protocol/servertext"
 )
 
@@ -31,7 +31,7 @@ func reasons(ctx context.Context, q *request, a *admin.Admin) (any, error) {
 	all, err := a.ParkedByReason(ctx, q.form.Get("stream"), q.form.Get("name"))
 	shown := []shownReason{}
 	for _, r := range all[:min(len(all), maxReasons)] {
-		shown = append(shown, shownReason{health.ShortError(servertext.NackReason(r.Reason)), r.Count, r.Oldest.Number, r.Oldest.Added, r.Newest.Added})
+		shown = append(shown, shownReason{redact.Shorten(servertext.NackReason(r.Reason)), r.Count, r.Oldest.Number, r.Oldest.Added, r.Newest.Added})
 	}
 	return map[string]any{"reasons": shown}, err
 }

@@ -1,14 +1,13 @@
-package health
+package redact
 
 import (
 	"strings"
 	"unicode/utf8"
 )
 
-// ShortError limits the text of an error to 500 characters. It replaces the middle with an ellipsis, between words if
-// possible, because a wrapped error begins with what failed and ends with the cause. The error in a listener's report
-// has the same limit, so it is not cut twice.
-func ShortError(text string) string {
+// Shorten limits the text of an error to 500 characters. It replaces the middle with an ellipsis, between words if
+// possible, because a wrapped error begins with what failed and ends with the cause.
+func Shorten(text string) string {
 	const limit, start, longestWord, gap = 500, 200, 30, " … "
 	characters := []rune(text)
 	if len(characters) <= limit {
