@@ -27,7 +27,7 @@ func TestResetRefusesAHandlerWithoutTransactions(t *testing.T) {
 					if e.Event.Number == 2 {
 						<-proceed
 					}
-					store.locked(t, func() { err = record(ctx, &store.data, e) })
+					store.locked(t, func() { err = record(ctx, &store.data, e) }) //nolint:contextcheck // the lock uses the context of the test
 					return err
 				}
 				stop := start(t, newOfKind(t, kind, c, cfg, handle))

@@ -35,7 +35,8 @@
 //
 // The steps share one [listener.Listener] on $all, and the calls have a listener for each target category. These
 // listeners share one lease, so one instance runs them all. After a crash, they wait until another instance has taken
-// the lease. Deadlines need no lease, so they stay on time as long as one instance is running.
+// the lease. Deadlines need no lease, so they stay on time as long as one instance is running, unless their aggregate
+// awaits a command of a step.
 //
 // # Moving to another server
 //

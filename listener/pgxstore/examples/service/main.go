@@ -142,7 +142,7 @@ func serveBooking(seats *eventsrc.View[Booked, Seat]) http.HandlerFunc {
 			return
 		}
 		w.Header().Set("Content-Type", "text/plain")
-		_, _ = fmt.Fprintln(w, seat.Token())
+		_, _ = fmt.Fprintln(w, seat.Token()) //nolint:gosec // the reply is plain text
 	}
 }
 

@@ -148,7 +148,7 @@ func (i instance) ask(ctx context.Context, method, path, token string) reply {
 	if err != nil {
 		return reply{}
 	}
-	defer response.Body.Close()
+	defer func() { _ = response.Body.Close() }()
 
 	body, err := io.ReadAll(response.Body)
 	if err != nil {
