@@ -12,11 +12,13 @@ import (
 	"github.com/stretchr/testify/require"
 	"go.opentelemetry.io/otel"
 	"go.opentelemetry.io/otel/propagation"
+	"go.opentelemetry.io/otel/trace"
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/eventstoretest"
 	"github.com/goeventstore/eventstore/listener"
 	eventstoreotel "github.com/goeventstore/eventstore/plugin/otel"
+	"github.com/goeventstore/eventstore/typed"
 )
 
 // The code of docs/how-to/observability.md.
@@ -48,6 +50,27 @@ func runObservedListener(ctx context.Context, client *eventstore.Client, telemet
 	}
 	defer registration.Unregister()
 	return l.Run(ctx)
+}
+
+type orderPlaced struct{}
+
+func handleWithOwnSpan(ctx context.Context, telemetry *eventstoreotel.Telemetry, tracer trace.Tracer, e typed.Event[orderPlaced]) bool {
+	ctx, span := tracer.Start(telemetry.Extract(ctx, e.ResolvedEvent), "handle "+e.Event.Type)
+	defer span.End()
+	return trace.SpanFromContext(ctx).IsRecording()
+}
+
+func TestTheOwnSpanOfTheManualIsAChildOfTheWriter(t *testing.T) {
+	client := eventstoretest.Run(t).Client(t)
+	r := record()
+	placing, writer := r.tracer.Start(t.Context(), "place order")
+	require.NoError(t, appendWithTrace(placing, client, r.Telemetry, eventstore.JSONEvent("order-placed", nil)))
+	writer.End()
+	stored, err := client.LastEvent(t.Context(), "order-7")
+	require.NoError(t, err)
+
+	require.True(t, handleWithOwnSpan(t.Context(), r.Telemetry, r.tracer, typed.Event[orderPlaced]{ResolvedEvent: stored}))
+	require.Equal(t, writer.SpanContext().SpanID(), r.one(t, "handle order-placed").Parent.SpanID())
 }
 
 func connectWithLogger(ctx context.Context, connString string) (*eventstore.Client, error) {
