@@ -175,7 +175,7 @@ func TestTheLastReportHasTheErrorOfRun(t *testing.T) {
 		require.Error(t, startReporter(t, c, cfg, handleNothing)())
 		r, _ := lastReport(t, c, "l")
 		require.Equal(t, checkpoints.Failed, r.Listener.State)
-		require.Equal(t, "OnInit: "+strings.Repeat("ö", 492), r.Listener.Error)
+		require.Equal(t, "OnInit: "+strings.Repeat("ö", 192)+" … "+strings.Repeat("ö", 297), r.Listener.Error)
 		require.Equal(t, eventstore.After(2), r.Position(), "it has not loaded its checkpoint")
 	})
 }
